@@ -151,10 +151,10 @@ const (
 	// reach a specific node. If all nodes are equally busy, a least-connections load balancer routes one
 	// connection to each node.
 	maxDialsPerSearch = 4
-	// maxDetours is the maximum number of connections that dialNode keeps open after they have reached the
-	// wrong node. If it closed them at once, a least-connections load balancer would choose the same wrong
+	// maxWrongNodeConns is the maximum number of connections that dialNode keeps open after they have reached
+	// the wrong node. If it closed them at once, a least-connections load balancer would choose the same wrong
 	// node every time. A higher limit would burden a cluster that has many clients.
-	maxDetours = 2
+	maxWrongNodeConns = 2
 )
 
 // nodeProperty is the server property in which the nodes of a Warren cluster report their names. RabbitMQ
@@ -168,9 +168,9 @@ func nodeName(conn *transport.Conn) string { return conn.Property(nodeProperty) 
 // dialNode connects to the named node. It starts with the endpoint that most recently led to that node, and
 // then tries the other endpoints in turn.
 func (c *connector) dialNode(ctx context.Context, node string) (*transport.Conn, error) {
-	var detours []*transport.Conn
+	var wrongNodeConns []*transport.Conn
 	defer func() {
-		for _, conn := range detours {
+		for _, conn := range wrongNodeConns {
 			_ = conn.Close(ctx)
 		}
 	}()
@@ -195,10 +195,10 @@ func (c *connector) dialNode(ctx context.Context, node string) (*transport.Conn,
 		if reachedNode == node {
 			return conn, nil
 		}
-		detours = append(detours, conn)
-		if len(detours) > maxDetours {
-			_ = detours[0].Close(ctx)
-			detours = detours[1:]
+		wrongNodeConns = append(wrongNodeConns, conn)
+		if len(wrongNodeConns) > maxWrongNodeConns {
+			_ = wrongNodeConns[0].Close(ctx)
+			wrongNodeConns = wrongNodeConns[1:]
 		}
 	}
 	return nil, fmt.Errorf("%d attempts to connect to %s failed or led to other nodes", len(endpoints), node)

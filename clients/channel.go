@@ -73,7 +73,7 @@ func (o *channelOpener) connect(
 			o.markBlocked(conn, blocking)
 		}
 		// If the connection has already ended, the attempt below cannot be what closed it.
-		connEnded := conn.IsDone()
+		endedBeforeOpen := conn.IsDone()
 		ch, err := o.open(ctx, conn, prepare)
 		if ctx.Err() != nil {
 			if ch != nil {
@@ -94,7 +94,7 @@ func (o *channelOpener) connect(
 		if o.isFatal(err) {
 			return nil, err
 		}
-		o.countFailure(conn, !connEnded)
+		o.countFailure(conn, !endedBeforeOpen)
 	}
 }
 

@@ -320,11 +320,11 @@ func (c *connector) delayLocked() time.Duration {
 	if c.failures < len(c.endpoints) {
 		return 0
 	}
-	pause := c.cfg.reconnect
+	reconnectBackoff := c.cfg.reconnect
 	if c.refusals > maxQuickRefusals {
-		pause.ceiling = max(pause.ceiling, refusedCeiling)
+		reconnectBackoff.ceiling = max(reconnectBackoff.ceiling, refusedCeiling)
 	}
-	return pause.fullJitter(c.failures - len(c.endpoints))
+	return reconnectBackoff.fullJitter(c.failures - len(c.endpoints))
 }
 
 // hedgeDelayLocked returns how long to wait before starting a second, parallel attempt (a hedge), or 0 to
@@ -356,9 +356,9 @@ const reloginInterval = time.Minute
 // secret store.
 const credentialsTimeout = 10 * time.Second
 
-// credentialsRetry is how long to wait before calling the credentials function again if the previous call
-// has not returned. That call may be waiting for a server that no longer exists.
-const credentialsRetry = time.Minute
+// credentialsRetryDelay is how long to wait before calling the credentials function again if the previous
+// call has not returned. That call may be waiting for a server that no longer exists.
+const credentialsRetryDelay = time.Minute
 
 // credentialsCall is a single call to the application's credentials function.
 type credentialsCall struct {
@@ -373,7 +373,7 @@ type credentialsCall struct {
 func (c *connector) credentials(ctx context.Context) (username, password string, err error) {
 	c.mu.Lock()
 	call := c.credentialsCall
-	if call == nil || time.Since(call.startedAt) > credentialsRetry {
+	if call == nil || time.Since(call.startedAt) > credentialsRetryDelay {
 		call = &credentialsCall{startedAt: time.Now(), done: make(chan struct{})}
 		c.credentialsCall = call
 		go c.fetchCredentials(call)

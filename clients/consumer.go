@@ -110,7 +110,7 @@ func newConsumer(connector *connector, cfg consumerConfig, queue string, h Handl
 	if cfg.dedupWindow > 0 {
 		c.dedup = newDedup(cfg.dedupWindow)
 	}
-	if cfg.stream {
+	if cfg.hasStreamOffset {
 		c.offsets = newStreamOffsets()
 	}
 	return c, nil
@@ -228,7 +228,7 @@ func (c *Consumer) subscribe(ctx context.Context, ch *transport.Channel) (*subsc
 	}
 	var offset any
 	if c.offsets != nil {
-		offset = c.offsets.next()
+		offset = c.offsets.resumeOffset()
 	}
 	arguments := c.cfg.consumeArguments(offset)
 	began := time.Now()
@@ -261,9 +261,9 @@ func (c *Consumer) newTag() string {
 // deliver passes deliveries to the handler pool until ctx is done or the subscription ends. A delivery that
 // is still waiting for a handler at that point goes back to the queue.
 func (c *Consumer) deliver(ctx context.Context, sub *subscription, pool *handlerPool) {
-	if sub.prefetched != nil {
+	if sub.probedDelivery != nil {
 		sub.healthy.Store(true)
-		if !c.dispatch(ctx, sub, *sub.prefetched, pool) {
+		if !c.dispatch(ctx, sub, *sub.probedDelivery, pool) {
 			return
 		}
 	}
@@ -347,7 +347,7 @@ func (c *Consumer) shutDown(sub, lastHealthy *subscription, pool *handlerPool) e
 		sub.flushRetries()
 		return nil
 	})
-	sub.closeProbe(closeCtx)
+	sub.closeProbeChannel(closeCtx)
 	closeErr := sub.Close(closeCtx)
 	if c.opener.connector.dedicated {
 		closeErr = errors.Join(closeErr, c.opener.connector.disconnect(closeCtx))

@@ -272,14 +272,14 @@ func (b *fakeBroker) serve(c *fakeConn) error {
 		b.onPublish(ch, ch.publishTag, ch.message)
 	}
 	for {
-		kind, id, payload, err := readFrame(r)
+		kind, channelID, payload, err := readFrame(r)
 		if err != nil {
 			return err
 		}
-		ch := channels[id]
+		ch := channels[channelID]
 		if ch == nil {
-			ch = &fakeChannel{fakeConn: c, id: id}
-			channels[id] = ch
+			ch = &fakeChannel{fakeConn: c, id: channelID}
+			channels[channelID] = ch
 		}
 		switch kind {
 		case 1: // method
@@ -288,7 +288,7 @@ func (b *fakeBroker) serve(c *fakeConn) error {
 			}
 			if m := binary.BigEndian.Uint32(payload); m == channelClose || m == channelCloseOk {
 				ch.closed.Store(true) // like a real broker, send nothing more on this channel
-				delete(channels, id)
+				delete(channels, channelID)
 			}
 		case 2: // content header
 			// The payload contains the class and weight (4 bytes), the body size (8 bytes) and the properties.
@@ -521,12 +521,12 @@ func (c *fakeConn) closeConnection(code uint16, text string) {
 func (c *fakeConn) block()   { c.send(0, connectionBlocked, appendShort(nil, "low on memory")) }
 func (c *fakeConn) unblock() { c.send(0, connectionUnblocked, nil) }
 
-func (c *fakeChannel) sendMethod(id uint32, args []byte) { c.send(c.id, id, args) }
+func (c *fakeChannel) sendMethod(method uint32, args []byte) { c.send(c.id, method, args) }
 
-func (c *fakeConn) send(channel uint16, id uint32, args []byte) {
+func (c *fakeConn) send(channel uint16, method uint32, args []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.writeFrame(1, channel, append(binary.BigEndian.AppendUint32(nil, id), args...))
+	c.writeFrame(1, channel, append(binary.BigEndian.AppendUint32(nil, method), args...))
 }
 
 // writeFrame writes a frame of the given kind: 1 for a method, 2 for a content header, 3 for a body, or 8

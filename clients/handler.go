@@ -98,7 +98,7 @@ func (c *Consumer) runHandler(ctx context.Context, j job, d *amqp.Delivery) erro
 		}
 		c.counters.failed.Add(1)
 		c.cfg.logger.Warn("handler failed", "queue", c.queue, "message", d.MessageId, "error", err)
-		if sleep(j.sub.runCtx, c.cfg.retry.equalJitter(failures)) != nil || ctx.Err() != nil {
+		if sleep(j.sub.runCtx, c.cfg.retryBackoff.equalJitter(failures)) != nil || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -156,7 +156,7 @@ func (c *Consumer) settle(j job, d *amqp.Delivery, err error) {
 		c.cfg.logger.Warn("handler failed", "queue", c.queue, "message", d.MessageId, "error", err)
 		c.counters.failed.Add(1)
 		failures := c.failures.add(d)
-		delay := c.cfg.retry.equalJitter(failures - 1)
+		delay := c.cfg.retryBackoff.equalJitter(failures - 1)
 		if c.cfg.retryByQueue && supportsDelayedRetry(j.sub.Conn.Property("version")) {
 			delay = 0 // The queue delays the redelivery itself.
 		}

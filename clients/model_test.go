@@ -383,10 +383,10 @@ func (s schedule) publish(p *Producer, l *ledger) map[string]error {
 
 // checkStats adds a problem to the ledger unless every accepted message is counted under exactly one
 // outcome.
-func checkStats(s ProducerStats, messages int, l *ledger) {
+func checkStats(s ProducerStats, messageCount int, l *ledger) {
 	sum := s.Confirmed + s.Returned + s.Nacked + s.ChannelExceptions + s.Unconfirmed + int64(s.InFlight)
-	if s.Accepted != sum || s.Accepted > int64(messages) || s.InFlight != 0 {
-		l.addProblem("the counters do not add up for %d messages: %+v", messages, s)
+	if s.Accepted != sum || s.Accepted > int64(messageCount) || s.InFlight != 0 {
+		l.addProblem("the counters do not add up for %d messages: %+v", messageCount, s)
 	}
 }
 
@@ -406,16 +406,16 @@ func (l *ledger) check(id string, err error) {
 		l.addProblem("%s: %v is not a PublishError", id, err)
 		return
 	}
-	outcomes := 0
+	matchingOutcomeCount := 0
 	for _, outcomeErr := range []error{ErrUnconfirmed, ErrNacked, ErrUnroutable, ErrChannelException} {
 		if errors.Is(publishErr.Err, outcomeErr) {
-			outcomes++
+			matchingOutcomeCount++
 		}
 	}
 	maybeStored := errors.Is(err, ErrUnconfirmed)
 	switch {
-	case outcomes != 1:
-		l.addProblem("%s has %d outcomes: %v", id, outcomes, err)
+	case matchingOutcomeCount != 1:
+		l.addProblem("%s has %d outcomes: %v", id, matchingOutcomeCount, err)
 	case publishErr.Attempts < received:
 		l.addProblem("%s was received %d times: %v", id, received, err)
 	case !maybeStored && stored:

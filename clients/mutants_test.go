@@ -68,20 +68,21 @@ func TestMutantsAreFound(t *testing.T) {
 // output, and an error if they failed.
 func (m mutant) check(t *testing.T) (output string, err error) {
 	t.Helper()
-	original, err := filepath.Abs(m.file)
+	originalPath, err := filepath.Abs(m.file)
 	require.NoError(t, err)
-	source, err := os.ReadFile(original)
+	source, err := os.ReadFile(originalPath)
 	require.NoError(t, err)
 	require.Equal(t, 1, strings.Count(string(source), m.old),
 		"the text to replace must occur exactly once in %s", m.file)
 	dir := t.TempDir()
-	changed := filepath.Join(dir, m.file)
-	require.NoError(t, os.WriteFile(changed, []byte(strings.Replace(string(source), m.old, m.new, 1)), 0o600))
-	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{original: changed}})
+	mutatedPath := filepath.Join(dir, m.file)
+	require.NoError(t,
+		os.WriteFile(mutatedPath, []byte(strings.Replace(string(source), m.old, m.new, 1)), 0o600))
+	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{originalPath: mutatedPath}})
 	require.NoError(t, err)
-	path := filepath.Join(dir, "overlay.json")
-	require.NoError(t, os.WriteFile(path, overlay, 0o600))
-	command := exec.CommandContext(t.Context(), "go", "test", "-overlay", path, "-count=1", "-vet=off",
+	overlayPath := filepath.Join(dir, "overlay.json")
+	require.NoError(t, os.WriteFile(overlayPath, overlay, 0o600))
+	command := exec.CommandContext(t.Context(), "go", "test", "-overlay", overlayPath, "-count=1", "-vet=off",
 		"-timeout=3m", "-run", "^(TestSchedules|TestSlowBroker|TestOverdueConfirmsAreDetected)$",
 		".", "-rapid.nofailfile", "-rapid.shrinktime=1s")
 	// Make TestSchedules run 3000 random schedules.

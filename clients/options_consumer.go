@@ -18,14 +18,14 @@ type consumerConfig struct {
 	shutdownTimeout time.Duration
 	requireQueue    bool          // whether Run fails if the queue is missing or forbidden
 	probeIdle       time.Duration // the idle time before the queue is checked; see WithProbe
-	retry           backoff       // the delay before a failed message is requeued
+	retryBackoff    backoff       // the delay before a failed message is requeued
 	retryByQueue    bool          // whether the queue delays failed messages instead of the consumer
 	handleHook      HandleHook    // may be nil
 
-	tag       string // if empty, a tag is generated for each subscription
-	exclusive bool
-	stream    bool           // whether a stream offset was given
-	arguments map[string]any // the arguments for basic.consume
+	tag             string // if empty, a tag is generated for each subscription
+	exclusive       bool
+	hasStreamOffset bool           // whether a stream offset was given
+	arguments       map[string]any // the arguments for basic.consume
 }
 
 func newConsumerConfig(connection connectionConfig, opts []ConsumerOption) (consumerConfig, error) {
@@ -35,7 +35,7 @@ func newConsumerConfig(connection connectionConfig, opts []ConsumerOption) (cons
 		concurrency:      1,
 		shutdownTimeout:  30 * time.Second,
 		probeIdle:        time.Second,
-		retry:            backoff{base: 100 * time.Millisecond, ceiling: 10 * time.Second},
+		retryBackoff:     backoff{base: 100 * time.Millisecond, ceiling: 10 * time.Second},
 		arguments:        make(map[string]any),
 	}
 	for _, opt := range opts {
@@ -43,7 +43,7 @@ func newConsumerConfig(connection connectionConfig, opts []ConsumerOption) (cons
 	}
 	_, _, argumentsErr := normalizeTable(c.arguments)
 	offset, hasOffset := c.arguments[streamOffsetKey]
-	c.stream = hasOffset
+	c.hasStreamOffset = hasOffset
 	if hasOffset && argumentsErr == nil {
 		argumentsErr = checkOffset(offset)
 	}
@@ -55,8 +55,8 @@ func newConsumerConfig(connection connectionConfig, opts []ConsumerOption) (cons
 		atLeast("deduplication window", c.dedupWindow, 0),
 		atLeast("shutdown timeout", c.shutdownTimeout, 0),
 		atLeast("probe interval", c.probeIdle, 0),
-		atLeast("retry backoff", c.retry.base, 0),
-		atLeast("retry backoff ceiling", c.retry.ceiling, c.retry.base),
+		atLeast("retry backoff", c.retryBackoff.base, 0),
+		atLeast("retry backoff ceiling", c.retryBackoff.ceiling, c.retryBackoff.base),
 		atMost("length of the consumer tag", len(c.tag), maxShortString),
 		argumentsErr,
 	)
@@ -155,7 +155,7 @@ func WithProbe(idle time.Duration) ConsumerOption {
 // The defaults are 100 ms and 10 s. With these values, a message takes more than a minute to reach the
 // default delivery limit of quorum queues, which is 20.
 func WithRetryBackoff(base, ceiling time.Duration) ConsumerOption {
-	return consumerOption(func(c *consumerConfig) { c.retry = backoff{base: base, ceiling: ceiling} })
+	return consumerOption(func(c *consumerConfig) { c.retryBackoff = backoff{base: base, ceiling: ceiling} })
 }
 
 // WithRetryByQueue makes the consumer requeue failed messages immediately, and leaves the retry delay to

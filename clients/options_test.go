@@ -45,10 +45,10 @@ func TestStreamOffsets(t *testing.T) {
 	} {
 		c, err := consumerWith(WithStreamOffset(from))
 		require.NoError(t, err, "%v", from)
-		require.True(t, c.cfg.stream)
+		require.True(t, c.cfg.hasStreamOffset)
 		c, err = consumerWith(WithConsumerArgument("x-stream-offset", from))
 		require.NoError(t, err, "%v", from)
-		require.True(t, c.cfg.stream, "the argument must have the same effect as the option")
+		require.True(t, c.cfg.hasStreamOffset, "the argument must have the same effect as the option")
 	}
 	for _, from := range []any{"soon", "", "1h30m", "-1h", -4, 1.5, true, nil, time.Hour, []byte("first")} {
 		_, err := consumerWith(WithStreamOffset(from))

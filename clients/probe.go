@@ -27,7 +27,7 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 	if c.cfg.probeIdle == 0 {
 		return
 	}
-	if c.cfg.stream {
+	if c.cfg.hasStreamOffset {
 		c.watchStream(ctx, sub)
 		return
 	}
@@ -76,7 +76,7 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 			return
 		}
 		if !found {
-			sub.closeProbe(ctx)
+			sub.closeProbeChannel(ctx)
 		}
 	}
 }
@@ -154,13 +154,13 @@ func (c *Consumer) probeOnce(
 	return c.get(ctx, sub.probeChannel)
 }
 
-// checkLeader makes up to leaderAttempts passive declarations, leaderInterval apart. Each takes 250 ms if
-// the leader is unresponsive, so together they outlast a short pause of the leader. If the node knows of no
-// leader, it responds immediately. The attempts are then used up quickly, which is what happens when the
-// other nodes elect a leader without this node.
+// checkLeader makes up to maxLeaderChecks passive declarations, leaderCheckInterval apart. Each takes 250
+// ms if the leader is unresponsive, so together they outlast a short pause of the leader. If the node knows
+// of no leader, it responds immediately. The attempts are then used up quickly, which is what happens when
+// the other nodes elect a leader without this node.
 const (
-	leaderAttempts = 16
-	leaderInterval = 25 * time.Millisecond
+	maxLeaderChecks     = 16
+	leaderCheckInterval = 25 * time.Millisecond
 )
 
 var (
@@ -173,11 +173,11 @@ var (
 //
 // When a steady flow of deliveries stops, the leader may have been partitioned. The subscription would
 // resume automatically with the next leader. However, if a basic.get is waiting for the old leader, the
-// broker closes the whole connection with INTERNAL_ERROR when it gives up on that leader. A passive declaration is
-// safe, because it simply reports zero consumers if the leader does not respond.
+// broker closes the whole connection with INTERNAL_ERROR when it gives up on that leader. A passive
+// declaration is safe, because it simply reports zero consumers if the leader does not respond.
 func (c *Consumer) checkLeader(ctx context.Context, sub *subscription) error {
 	ch := sub.probeChannel
-	for attempt := range leaderAttempts {
+	for attempt := range maxLeaderChecks {
 		q, err := c.declarePassive(ctx, ch, "inspect")
 		var reply *amqp.Error
 		switch {
@@ -192,7 +192,7 @@ func (c *Consumer) checkLeader(ctx context.Context, sub *subscription) error {
 		case q.Consumers > 0, sub.timeUntilIdle(c.cfg.probeIdle) > 0:
 			return errProbePostponed
 		}
-		if sleep(ctx, leaderInterval) != nil {
+		if sleep(ctx, leaderCheckInterval) != nil {
 			break
 		}
 	}
@@ -224,7 +224,7 @@ func (c *Consumer) get(ctx context.Context, ch *transport.Channel) (d amqp.Deliv
 
 // mayProbe reports whether the consumer is allowed to send basic.get before it subscribes.
 func (c *Consumer) mayProbe() bool {
-	return c.cfg.probeIdle > 0 && !c.cfg.stream && !c.cfg.exclusive && !c.probeRefused.Load()
+	return c.cfg.probeIdle > 0 && !c.cfg.hasStreamOffset && !c.cfg.exclusive && !c.probeRefused.Load()
 }
 
 // probeAndSubscribe subscribes only after the queue has responded to a probe. It is used when the previous
@@ -256,7 +256,7 @@ func (c *Consumer) probeAndSubscribe(ctx context.Context, ch *transport.Channel)
 	}
 	c.probeTimeouts.Store(0)
 	if found {
-		sub.prefetched = &d
+		sub.probedDelivery = &d
 	}
 	return sub, nil
 }
@@ -271,9 +271,9 @@ func mayBePending(err error) bool {
 	return err != nil && !isChannelException(err)
 }
 
-// closeProbe closes the probe channel. It must not be called while a message from that channel is
+// closeProbeChannel closes the probe channel. It must not be called while a message from that channel is
 // unacknowledged.
-func (sub *subscription) closeProbe(ctx context.Context) {
+func (sub *subscription) closeProbeChannel(ctx context.Context) {
 	if sub.probeChannel != nil {
 		_ = sub.probeChannel.Close(ctx)
 		sub.probeChannel = nil

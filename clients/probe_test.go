@@ -24,28 +24,28 @@ func TestLateProbeHoldsNoMessage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			handled := map[string]int{}
 			b, _ := runConsumerFor(t, time.Minute, func(b *fakeBroker) {
-				var consumer, probe atomic.Pointer[fakeChannel]
-				b.afterSubscribe = func(c *fakeChannel) { consumer.Store(c) }
+				var consumerChannel, probeChannel atomic.Pointer[fakeChannel]
+				b.afterSubscribe = func(c *fakeChannel) { consumerChannel.Store(c) }
 				// If onGet returns true, the broker responds with basic.get-empty. If it returns false, the broker
 				// sends nothing. Only the first probe is answered late.
 				b.onGet = func(c *fakeChannel) bool {
-					if !probe.CompareAndSwap(nil, c) {
+					if !probeChannel.CompareAndSwap(nil, c) {
 						return true
 					}
 					if test.cancelled {
-						consumer.Load().cancelConsumer()
+						consumerChannel.Load().cancelConsumer()
 						time.AfterFunc(time.Millisecond, func() { c.sendGetOk(1, "held") })
 						return false
 					}
 					// Another delivery shows that the connection is healthy.
-					time.AfterFunc(time.Second, func() { consumer.Load().deliver(1, "meanwhile") })
+					time.AfterFunc(time.Second, func() { consumerChannel.Load().deliver(1, "meanwhile") })
 					time.AfterFunc(5*time.Second, func() { c.sendGetOk(1, "held") })
 					return false
 				}
 				// Like a real broker, redeliver the message once the probe's channel has been closed.
 				b.onChannelClose = func(c *fakeChannel) {
-					if c == probe.Load() {
-						time.AfterFunc(time.Second, func() { consumer.Load().deliver(2, "held") })
+					if c == probeChannel.Load() {
+						time.AfterFunc(time.Second, func() { consumerChannel.Load().deliver(2, "held") })
 					}
 				}
 			}, func(_ context.Context, d Delivery) error {
@@ -136,9 +136,9 @@ func TestASilentQueueGetsOneAttemptToSubscribe(t *testing.T) {
 	var unanswered atomic.Int32
 	var handled []string
 	runConsumerFor(t, 3*time.Minute, func(b *fakeBroker) {
-		recoveryTime := time.Now().Add(time.Minute)
+		recoversAt := time.Now().Add(time.Minute)
 		b.onSubscribe = func(*fakeChannel) bool {
-			silent := time.Now().Before(recoveryTime)
+			silent := time.Now().Before(recoversAt)
 			if silent {
 				unanswered.Add(1)
 			}
@@ -147,7 +147,7 @@ func TestASilentQueueGetsOneAttemptToSubscribe(t *testing.T) {
 		}
 		var messageFetched atomic.Bool
 		b.onGet = func(c *fakeChannel) (empty bool) {
-			if time.Now().Before(recoveryTime) {
+			if time.Now().Before(recoversAt) {
 				return false
 			}
 			<-time.After(responseTime)

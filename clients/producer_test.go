@@ -404,10 +404,10 @@ func TestCredentialsThatChange(t *testing.T) {
 
 // While the connection is blocked, the confirm timeout does not run and the producer does not reconnect.
 func TestBlocked(t *testing.T) {
-	var blockedConn atomic.Pointer[fakeChannel]
+	var blockedChannel atomic.Pointer[fakeChannel]
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, _ published) {
 		if tag == 1 {
-			blockedConn.Store(c)
+			blockedChannel.Store(c)
 			c.block()
 			return
 		}
@@ -428,8 +428,8 @@ func TestBlocked(t *testing.T) {
 	second, err := p.PublishAsync(context.Background(), Message{})
 	require.NoError(t, err)
 
-	blockedConn.Load().unblock()
-	blockedConn.Load().ack(1)
+	blockedChannel.Load().unblock()
+	blockedChannel.Load().ack(1)
 	require.NoError(t, first.Wait(testContext(t, 5*time.Second)))
 	require.NoError(t, second.Wait(testContext(t, 5*time.Second)))
 	require.Zero(t, p.Stats().Reconnects)

@@ -59,7 +59,7 @@ func serveBenchmarkConn(conn net.Conn) {
 	// the delivery tag, which starts at offset 11.
 	ack := binary.BigEndian.AppendUint32(append([]byte{1, 0, 1, 0, 0, 0, 13}, 0, 60, 0, 80), 0)
 	ack = append(ack, 0, 0, 0, 0, 1, 0xCE)
-	var tag, acked, size, bodyBytesRead uint64
+	var tag, acked, bodySize, bodyBytesRead uint64
 	for {
 		if r.Buffered() == 0 && tag > acked {
 			binary.BigEndian.PutUint64(ack[11:], tag)
@@ -82,14 +82,14 @@ func serveBenchmarkConn(conn net.Conn) {
 				_ = b.handleMethod(ch, m, payload[4:len(payload)-1])
 			}
 		case 2: // content header
-			size = binary.BigEndian.Uint64(payload[4:])
+			bodySize = binary.BigEndian.Uint64(payload[4:])
 			bodyBytesRead = 0
 		case 3: // body
 			bodyBytesRead += uint64(len(payload) - 1)
 		}
 		// A message is complete if this frame was a content header or a body, and the whole body has been read.
 		// Frame type 8 is a heartbeat.
-		if header[0] > 1 && header[0] != 8 && bodyBytesRead == size {
+		if header[0] > 1 && header[0] != 8 && bodyBytesRead == bodySize {
 			tag++
 		}
 	}

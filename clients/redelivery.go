@@ -38,15 +38,15 @@ func (d *dedup) begin(ctx context.Context, id string) (handle bool, err error) {
 			d.mu.Unlock()
 			return false, nil
 		}
-		busy, isBusy := d.inProgress[id]
-		if !isBusy {
+		handlerDone, isInProgress := d.inProgress[id]
+		if !isInProgress {
 			d.inProgress[id] = make(chan struct{})
 			d.mu.Unlock()
 			return true, nil
 		}
 		d.mu.Unlock()
 		select {
-		case <-busy:
+		case <-handlerDone:
 		case <-ctx.Done():
 			return false, ctx.Err()
 		}
@@ -55,12 +55,12 @@ func (d *dedup) begin(ctx context.Context, id string) (handle bool, err error) {
 
 // end records the result of handling a message. If the handler succeeded, the ID is remembered and replaces
 // the oldest ID in the window.
-func (d *dedup) end(id string, handled bool) {
+func (d *dedup) end(id string, succeeded bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	close(d.inProgress[id])
 	delete(d.inProgress, id)
-	if !handled {
+	if !succeeded {
 		return
 	}
 	if oldest := d.ring[d.next]; oldest != "" {

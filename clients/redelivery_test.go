@@ -44,8 +44,8 @@ func TestDedupWaitsForTheFirst(t *testing.T) {
 		require.NoError(t, err)
 		duplicateHandled := make(chan bool)
 		go func() {
-			handle, _ := d.begin(context.Background(), "m")
-			duplicateHandled <- handle
+			isNew, _ := d.begin(context.Background(), "m")
+			duplicateHandled <- isNew
 		}()
 		select {
 		case <-duplicateHandled:
@@ -67,19 +67,19 @@ func TestDedupWaitsForTheFirst(t *testing.T) {
 // After a reconnect, a stream consumer resumes at the oldest message that it has not handled.
 func TestStreamResumeOffset(t *testing.T) {
 	o := newStreamOffsets()
-	require.Nil(t, o.next(), "the first subscription must use the configured offset")
+	require.Nil(t, o.resumeOffset(), "the first subscription must use the configured offset")
 	// The offsets 10 to 14 are delivered, but only 10 and 12 are handled.
 	for offset := range int64(5) {
 		o.begin(10 + offset)
 	}
 	o.end(10)
 	o.end(12)
-	require.EqualValues(t, 11, o.next(), "the consumer must resume at 11, the oldest unhandled offset")
+	require.EqualValues(t, 11, o.resumeOffset(), "the consumer must resume at 11, the oldest unhandled offset")
 	// The new subscription delivers everything from 11 again. Once 11 is handled, the consumer must resume at
 	// 12, even though 12 was already handled during the first subscription.
 	o.begin(11)
 	o.end(11)
-	require.EqualValues(t, 12, o.next())
+	require.EqualValues(t, 12, o.resumeOffset())
 }
 
 // Until it has received a message, a stream consumer resumes where its first subscription started. Relative
@@ -98,7 +98,7 @@ func TestStreamKeepsItsFirstStartOffset(t *testing.T) {
 		o.recordStart(from, start)
 		// A second subscription, an hour later, must not move the start.
 		o.recordStart(from, start.Add(time.Hour))
-		require.Equal(t, want, o.next(), "%v", from)
+		require.Equal(t, want, o.resumeOffset(), "%v", from)
 	}
 }
 

@@ -56,10 +56,10 @@ type requestChannel struct {
 
 // request is a request that is waiting for its reply.
 type request struct {
-	exchange  string
-	channel   *requestChannel
-	reply     chan reply // has a buffer of one
-	confirmed bool       // whether the request was acked or nacked; guarded by Requester.mu
+	exchange      string
+	channel       *requestChannel
+	reply         chan reply // has a buffer of one
+	ackedOrNacked bool       // whether the request was acked or nacked; guarded by Requester.mu
 }
 
 // reply is the outcome of a request: either the reply message or an error.
@@ -391,7 +391,7 @@ func (r *Requester) awaitConfirm(req *request, confirmation *amqp.DeferredConfir
 				r.markServed(ch)
 				r.mu.Lock()
 				ch.unconfirmed[req.exchange]--
-				req.confirmed = true
+				req.ackedOrNacked = true
 				r.mu.Unlock()
 			}
 			return
@@ -424,7 +424,7 @@ func (r *Requester) noReplyError(req *request, cause error) error {
 	exchange := "exchange '" + cmp.Or(req.exchange, "amq.default") + "'"
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	alone := !req.confirmed && req.channel.unconfirmed[req.exchange] == 1
+	alone := !req.ackedOrNacked && req.channel.unconfirmed[req.exchange] == 1
 	if alone && isCausedByMessage(cause) && strings.Contains(brokerReply(cause).Reason, exchange) {
 		return fmt.Errorf("%w: %w", ErrChannelException, cause)
 	}

@@ -159,16 +159,16 @@ func TestRequestToAMissingExchange(t *testing.T) {
 		b.afterSubscribe = func(*fakeChannel) {}
 		c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 		r := c.NewRequester()
-		otherResult := make(chan error, 1)
+		otherRequestErr := make(chan error, 1)
 		go func() {
 			_, err := r.Request(t.Context(), Message{RoutingKey: "q"})
-			otherResult <- err
+			otherRequestErr <- err
 		}()
 		synctest.Wait()
 		_, err := r.Request(t.Context(), Message{Exchange: "missing"})
 		require.ErrorIs(t, err, ErrChannelException)
 		require.NotErrorIs(t, err, ErrNoReply)
-		require.ErrorIs(t, <-otherResult, ErrNoReply)
+		require.ErrorIs(t, <-otherRequestErr, ErrNoReply)
 	})
 }
 
@@ -189,10 +189,10 @@ func TestRequestsToADeletedExchange(t *testing.T) {
 			r := c.NewRequester()
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			firstResult := make(chan error, 1)
+			firstRequestErr := make(chan error, 1)
 			go func() {
 				_, err := r.Request(ctx, Message{Exchange: "deleted"})
-				firstResult <- err
+				firstRequestErr <- err
 			}()
 			synctest.Wait()
 			if cancelFirst {
@@ -201,7 +201,7 @@ func TestRequestsToADeletedExchange(t *testing.T) {
 			}
 			_, err := r.Request(t.Context(), Message{Exchange: "deleted"})
 			require.ErrorIs(t, err, ErrNoReply)
-			require.ErrorIs(t, <-firstResult, ErrNoReply)
+			require.ErrorIs(t, <-firstRequestErr, ErrNoReply)
 		})
 	}
 }

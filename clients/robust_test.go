@@ -428,7 +428,7 @@ func TestSearchHoldsFewConnections(t *testing.T) {
 	p := newTestProducer(t, []string{b.uri()}, WithAffinity(fixedLocator("c", &calls)),
 		withAffinityInterval(time.Hour))
 	publishUntil(t, p, func() bool { return b.connections() == 1+maxDialsPerSearch && b.openConnections() == 1 })
-	require.LessOrEqual(t, maxOpen.Load(), int64(1+maxDetours+2),
+	require.LessOrEqual(t, maxOpen.Load(), int64(1+maxWrongNodeConns+2),
 		"only the current connection, maxDetours others, one opening and one closing may be open")
 }
 

@@ -41,7 +41,7 @@ func (p *Producer) run() {
 	defer p.opener.state.set(Closed, "", nil)
 	defer p.logFailures()
 	defer p.failAll(ErrClosed)
-	var last *transport.Conn
+	var lastConn *transport.Conn
 	for p.ctx.Err() == nil {
 		ch, err := p.opener.connect(p.ctx, enableConfirms)
 		if err != nil {
@@ -53,11 +53,11 @@ func (p *Producer) run() {
 			continue
 		}
 		// Count a reconnect only if the connection has changed, and not for a new channel on the same connection.
-		if last != nil && last != ch.Conn {
+		if lastConn != nil && lastConn != ch.Conn {
 			p.countReconnect()
 		}
 		for s := p.newSession(ch, time.Now()); s != nil; {
-			last = s.Conn
+			lastConn = s.Conn
 			s = p.serve(s)
 		}
 	}

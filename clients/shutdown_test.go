@@ -21,11 +21,11 @@ func TestLostAcknowledgementAtTheEnd(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		return nil
 	}
-	const message = "the queue may redeliver"
+	const wantErrText = "the queue may redeliver"
 	// The numbers are how many connections the broker accepts, and when the consumer is stopped.
-	require.ErrorContains(t, runWithLostConnections(t, 1, 3*time.Second, slow), message)
-	require.ErrorContains(t, runWithLostConnections(t, 1, 10*time.Second, slow), message)
-	require.ErrorContains(t, runWithLostConnections(t, 2, 10*time.Second, slow), message)
+	require.ErrorContains(t, runWithLostConnections(t, 1, 3*time.Second, slow), wantErrText)
+	require.ErrorContains(t, runWithLostConnections(t, 1, 10*time.Second, slow), wantErrText)
+	require.ErrorContains(t, runWithLostConnections(t, 2, 10*time.Second, slow), wantErrText)
 }
 
 // If the connection is lost before a failed message can be requeued, Run does not return an error, because

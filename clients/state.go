@@ -64,10 +64,10 @@ type stateTracker struct {
 	log    *slog.Logger
 	notify func(StateChange) // may be nil
 
-	calls   callbackQueue
-	mu      sync.Mutex
-	state   State
-	lastErr error // the last reason for not being Connected
+	callbacks callbackQueue
+	mu        sync.Mutex
+	state     State
+	lastErr   error // the last reason for not being Connected
 }
 
 func newStateTracker(cfg *connectionConfig) *stateTracker {
@@ -89,8 +89,8 @@ func (s *stateTracker) set(to State, endpoint string, err error) {
 	case err != nil:
 		s.lastErr = err
 	}
-	s.calls.add(func() {
-		s.report(change)
+	s.callbacks.add(func() {
+		s.logChange(change)
 		if s.notify != nil {
 			s.notify(change)
 		}
@@ -104,8 +104,8 @@ func (s *stateTracker) lastError() error {
 	return s.lastErr
 }
 
-// report logs a state change. Problems are logged as warnings, and normal changes at lower levels.
-func (s *stateTracker) report(change StateChange) {
+// logChange logs a state change. Problems are logged as warnings, and normal changes at lower levels.
+func (s *stateTracker) logChange(change StateChange) {
 	switch change.To {
 	case Disconnected:
 		s.log.Warn("disconnected", "endpoint", change.Endpoint, "error", change.Err)

@@ -17,8 +17,8 @@ import (
 // that contains the offset of a message.
 const streamOffsetKey = "x-stream-offset"
 
-// streamInterval matches an interval in RabbitMQ's syntax, such as "1h".
-var streamInterval = regexp.MustCompile(`^([0-9]+)([YMDhms])$`)
+// streamIntervalPattern matches an interval in RabbitMQ's syntax, such as "1h".
+var streamIntervalPattern = regexp.MustCompile(`^([0-9]+)([YMDhms])$`)
 
 // intervalUnits maps each interval unit to its length in seconds.
 var intervalUnits = map[string]int64{
@@ -34,7 +34,8 @@ func checkOffset(offset any) error {
 	valid := false
 	switch offset := offset.(type) {
 	case string:
-		valid = offset == "first" || offset == "last" || offset == "next" || streamInterval.MatchString(offset)
+		valid = offset == "first" || offset == "last" || offset == "next" ||
+			streamIntervalPattern.MatchString(offset)
 	case time.Time:
 		valid = true
 	default:
@@ -53,7 +54,7 @@ func checkOffset(offset any) error {
 // example, reusing "next" after a reconnect would skip the messages that were published in between.
 func absoluteOffset(offset any, now time.Time) any {
 	text, _ := offset.(string)
-	interval := streamInterval.FindStringSubmatch(text)
+	interval := streamIntervalPattern.FindStringSubmatch(text)
 	now = now.Add(-maxClockSkew)
 	switch {
 	case text == "next" || text == "last":
@@ -106,10 +107,11 @@ func (o *streamOffsets) end(offset int64) {
 	delete(o.inProgress, offset)
 }
 
-// next returns the offset at which the next subscription should start. This is the oldest message that has
-// not been handled, so messages that are still being handled will be delivered again. If no message has
-// been received, it is the start of the first subscription, or nil if there has been no subscription.
-func (o *streamOffsets) next() any {
+// resumeOffset returns the offset at which the next subscription should start. This is the oldest message
+// that has not been handled, so messages that are still being handled will be delivered again. If no
+// message has been received, it is the start of the first subscription, or nil if there has been no
+// subscription.
+func (o *streamOffsets) resumeOffset() any {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if !o.received {
@@ -146,10 +148,10 @@ var errStalled = errors.New("the stream has new messages, but none are being del
 // queries the leader for the message count.
 func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 	const unknownCount = -1
-	idle := streamCountInterval << min(c.streamStalls.Load(), maxStreamDoublings)
+	idleThreshold := streamCountInterval << min(c.streamStalls.Load(), maxStreamDoublings)
 	lastActivity := sub.lastActivity.Load()
 	previousCount := unknownCount // the message count at the previous check
-	pause := idle
+	pause := idleThreshold
 	leaderlessChecks := 0 // consecutive checks in which the leader was unreachable
 	for {
 		select {
@@ -157,16 +159,16 @@ func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 			return
 		case <-sub.Done():
 			return
-		case <-time.After(max(sub.timeUntilIdle(idle), pause)):
+		case <-time.After(max(sub.timeUntilIdle(idleThreshold), pause)):
 		}
 		pause = time.Second
 		if activity := sub.lastActivity.Load(); activity != lastActivity {
 			lastActivity = activity
 			previousCount = unknownCount
-			idle = streamCountInterval
+			idleThreshold = streamCountInterval
 			c.streamStalls.Store(0)
 		}
-		if sub.timeUntilIdle(idle) > 0 || sub.Conn.IsBlocked() || sub.Conn.IsFull() {
+		if sub.timeUntilIdle(idleThreshold) > 0 || sub.Conn.IsBlocked() || sub.Conn.IsFull() {
 			continue
 		}
 
@@ -188,7 +190,7 @@ func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 			sub.Fail(errStalled)
 			return
 		}
-		pause = idle
+		pause = idleThreshold
 		// A count of zero means that there is no leader, or that a new leader has not counted the messages yet.
 		if messages == 0 && (previousCount > 0 || sub.healthy.Load()) {
 			leaderlessChecks++

@@ -15,14 +15,14 @@ import (
 // probes, which are basic.get requests that check that the queue is still available.
 type subscription struct {
 	*transport.Channel
-	tag          string               // the consumer tag
-	deliveries   <-chan amqp.Delivery // closed when the channel closes or the broker cancels the consumer
-	prefetched   *amqp.Delivery       // a message that was fetched by a probe before subscribing, or nil
-	runCtx       context.Context      // the context of Consumer.Run
-	healthy      atomic.Bool          // whether a message has arrived or a probe has succeeded
-	prober       sync.WaitGroup       // the goroutine that sends the probes
-	probeChannel *transport.Channel   // the channel for probes, or nil
-	probePending bool                 // whether a failed probe ended the subscription
+	tag            string               // the consumer tag
+	deliveries     <-chan amqp.Delivery // closed when the channel closes or the broker cancels the consumer
+	probedDelivery *amqp.Delivery       // a message that was fetched by a probe before subscribing, or nil
+	runCtx         context.Context      // the context of Consumer.Run
+	healthy        atomic.Bool          // whether a message has arrived or a probe has succeeded
+	prober         sync.WaitGroup       // the goroutine that sends the probes
+	probeChannel   *transport.Channel   // the channel for probes, or nil
+	probePending   bool                 // whether a failed probe ended the subscription
 
 	unsettled    atomic.Int64        // deliveries that have not been acknowledged or rejected yet
 	lastActivity transport.Timestamp // when markActive was last called
@@ -59,11 +59,11 @@ func (sub *subscription) endDelivery() {
 // timeUntilIdle returns how much longer the subscription must stay inactive to have been idle for the given
 // duration. The result is zero or negative if it has already been idle for that long. Idle time does not
 // begin while a delivery is being processed.
-func (sub *subscription) timeUntilIdle(idle time.Duration) time.Duration {
+func (sub *subscription) timeUntilIdle(idleDuration time.Duration) time.Duration {
 	if sub.unsettled.Load() > 0 {
-		return idle
+		return idleDuration
 	}
-	return idle - sub.lastActivity.Since()
+	return idleDuration - sub.lastActivity.Since()
 }
 
 // scheduleRetry calls f after the given delay, or immediately if flushRetries has been called.

@@ -133,9 +133,9 @@ func diffUser(
 	change func(Verb, ...Difference) Change, want, existing Item, exists bool, owned Owned,
 	passwords map[string]string,
 ) []Change {
-	fingerprint, known := owned[want.ID]
+	fingerprint, wasDeclared := owned[want.ID]
 	switch {
-	case !exists && known:
+	case !exists && wasDeclared:
 		return []Change{change(Restore, Difference{"user", "present", "deleted"})}
 	case !exists:
 		return []Change{change(Create)}
@@ -150,7 +150,7 @@ func diffUser(
 		passwords) {
 		// The hashes are not shown, because a hash is almost as sensitive as the password.
 		password := Difference{passwordProperty, "the stack's password", "a different password"}
-		if known && fingerprint != "" && fingerprint != Fingerprint(hash) {
+		if wasDeclared && fingerprint != "" && fingerprint != Fingerprint(hash) {
 			restore = []Change{change(Restore, password)}
 		} else {
 			diffs = append(diffs, password)
@@ -163,12 +163,12 @@ func diffUser(
 }
 
 // samePassword reports whether the hash stored in the cluster matches the user's desired password.
-func samePassword(want Item, hash, hashing string, passwords map[string]string) bool {
+func samePassword(want Item, hash, algorithm string, passwords map[string]string) bool {
 	if wanted, hashed := want.PasswordHash(); hashed {
 		return wanted == hash
 	}
 	password, hasPassword := passwords[want.Name]
-	return !hasPassword || VerifyPassword(hash, hashing, password)
+	return !hasPassword || VerifyPassword(hash, algorithm, password)
 }
 
 // differences returns the properties of want that have a different value in existing. Properties that want

@@ -318,12 +318,12 @@ func (v passwordVariables) hideInURI(address, name string) string {
 		other, exists := v[name]
 		return exists && other != password
 	}
-	numbered := name
-	for n := 2; taken(numbered); n++ {
-		numbered = fmt.Sprintf("%s_%d", name, n)
+	freeName := name
+	for n := 2; taken(freeName); n++ {
+		freeName = fmt.Sprintf("%s_%d", name, n)
 	}
-	v[numbered] = password
-	return hidePassword(address, numbered)
+	v[freeName] = password
+	return hidePassword(address, freeName)
 }
 
 // variableName converts s to a valid environment variable name, which consists of uppercase letters, digits

@@ -34,15 +34,15 @@ parameters:
 		require.NoError(t, err, "%s", text)
 		return expanded
 	}
-	actual := parseWithVariables(file, map[string]string{"ONE": "1", "TWO": "2", "THREE": "3", "FOUR": "4"})
-	text, err := definitions.Render(actual)
+	original := parseWithVariables(file, map[string]string{"ONE": "1", "TWO": "2", "THREE": "3", "FOUR": "4"})
+	text, err := definitions.Render(original)
 	require.NoError(t, err)
 	// Render names each variable after the parameter in which the password first appears. The password "1"
 	// appears twice, and gets only one variable.
 	reparsed := parseWithVariables(string(text),
 		map[string]string{"NORTH_PASSWORD": "1", "NORTH_PASSWORD_2": "2",
 			"NORTH_PASSWORD_3": "3", "_2ND_DC_SRC_PASSWORD": "4"})
-	assert.Empty(t, definitions.Diff(reparsed, actual, nil, nil).Changes, "%s", text)
+	assert.Empty(t, definitions.Diff(reparsed, original, nil, nil).Changes, "%s", text)
 }
 
 // Exporting and redeclaring a user without a password must not give that user a password.

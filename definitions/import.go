@@ -78,8 +78,8 @@ func Import(old *Application, target Target, existing *Application) Imported {
 	m := &importer{
 		Imported: Imported{Passwords: map[string]string{}}, old: old, target: target, existing: existing,
 		kept: map[ID]Item{}, newUserNames: map[string]string{},
-		policies:         compilePolicies(old.OfKind(Policy)),
-		operatorPolicies: compilePolicies(old.OfKind(OperatorPolicy)),
+		oldPolicies:         compilePolicies(old.OfKind(Policy)),
+		oldOperatorPolicies: compilePolicies(old.OfKind(OperatorPolicy)),
 	}
 	// The items are in declaration order, so each item refers only to earlier items.
 	for _, item := range old.Items {
@@ -106,9 +106,9 @@ type importer struct {
 	kept map[ID]Item
 	// newUserNames maps each old user name to its new name, or to "" if the user is not imported.
 	newUserNames map[string]string
-	// policies and operatorPolicies are the policies of the old cluster. newPolicies are the policies that
+	// oldPolicies and oldOperatorPolicies are the policies of the old cluster. newPolicies are the policies that
 	// will apply to the queues after the import.
-	policies, operatorPolicies, newPolicies policies
+	oldPolicies, oldOperatorPolicies, newPolicies policies
 }
 
 // note adds a note about an item to the result.
@@ -161,10 +161,10 @@ func (m *importer) keep(item Item) {
 	// In a definitions file, limits are part of the entry of their user or virtual host, so they cannot be
 	// imported if that entry already exists. For an item that is not a set of limits, the ID has no kind and
 	// matches nothing.
-	owner := ID{Kind: map[Kind]Kind{VHostLimits: VHost, UserLimits: User}[item.Kind], Name: item.Name}
-	if _, exists := m.existing.Find(owner); exists {
+	limitsHolder := ID{Kind: map[Kind]Kind{VHostLimits: VHost, UserLimits: User}[item.Kind], Name: item.Name}
+	if _, exists := m.existing.Find(limitsHolder); exists {
 		m.warn(item, "were not imported, because that %s already exists in the stack: add %s to its entry",
-			owner.Kind,
+			limitsHolder.Kind,
 			Canonical(item.Object(KeyLimits)))
 		return
 	}
@@ -174,7 +174,8 @@ func (m *importer) keep(item Item) {
 				"it from the file until its clients have moved")
 	}
 	vhostItem := NewItem(VHost, map[string]any{"name": vhost})
-	if vhost != "" && !m.willExist(vhostItem.ID) || owner == vhostItem.ID && m.kept[owner].Name == "" {
+	if vhost != "" && !m.willExist(vhostItem.ID) || limitsHolder == vhostItem.ID &&
+		m.kept[limitsHolder].Name == "" {
 		m.note(vhostItem, "is used but not defined: it was added")
 		m.kept[vhostItem.ID] = vhostItem
 	}
@@ -325,7 +326,7 @@ func (m *importer) convertQueue(queue Item) {
 		m.newPolicies = compilePolicies(slices.Concat(m.existing.OfKind(Policy),
 			New(maps.Values(m.kept)).OfKind(Policy)))
 	}
-	oldPolicy := m.policies.match(queue.ID, queueType)
+	oldPolicy := m.oldPolicies.match(queue.ID, queueType)
 	if queueType == topology.ClassicQueue {
 		// If the old virtual host defaulted to quorum queues, a queue whose type is explicitly classic was made
 		// classic on purpose.
@@ -360,7 +361,7 @@ func (m *importer) chooseQueueType(queue, policy Item, defaultsToQuorum bool) (q
 	// reason is why the queue should become a quorum queue, obstacle is why it cannot, and advice is what the
 	// operator must do if it cannot.
 	var reason, obstacle, advice string
-	operatorPolicy := m.operatorPolicies.match(queue.ID, topology.ClassicQueue)
+	operatorPolicy := m.oldOperatorPolicies.match(queue.ID, topology.ClassicQueue)
 	switch {
 	case mirrored(policy):
 		reason = "is mirrored by the policy " + policy.Name
@@ -415,8 +416,8 @@ func (m *importer) chooseQueueType(queue, policy Item, defaultsToQuorum bool) (q
 func (m *importer) expires(queue, policy Item) bool {
 	candidates := []Item{
 		policy, m.newPolicies.match(queue.ID, topology.QuorumQueue),
-		m.operatorPolicies.match(queue.ID, topology.ClassicQueue),
-		m.operatorPolicies.match(queue.ID, topology.QuorumQueue),
+		m.oldOperatorPolicies.match(queue.ID, topology.ClassicQueue),
+		m.oldOperatorPolicies.match(queue.ID, topology.QuorumQueue),
 	}
 	return slices.ContainsFunc(candidates,
 		func(p Item) bool { return effectiveSetting(queue, p, "expires") != nil })
@@ -454,9 +455,9 @@ func (a *Application) Unsupported(series topology.Series) (problems topology.Pro
 	return problems
 }
 
-// plugins maps the prefixes of exchange types, parameter components and policy keys to the plugins that
-// provide them.
-var plugins = map[string]string{
+// pluginsByPrefix maps the prefixes of exchange types, parameter components and policy keys to the plugins
+// that provide them.
+var pluginsByPrefix = map[string]string{
 	"federation-": federationPlugin, "shovel": "rabbitmq_shovel", "shards-per-node": "rabbitmq_sharding",
 	"x-consistent-hash": "rabbitmq_consistent_hash_exchange", "x-random": "rabbitmq_random_exchange",
 	"x-recent-history": "rabbitmq_recent_history_exchange", "x-jms-topic": "rabbitmq_jms_topic_exchange",
@@ -469,7 +470,7 @@ var plugins = map[string]string{
 func (i Item) MissingPlugin(target Target) string {
 	words := append(slices.Sorted(maps.Keys(i.Object(keyDefinition))), i.Text("type"), i.Text("component"))
 	for _, word := range words {
-		for prefix, plugin := range plugins {
+		for prefix, plugin := range pluginsByPrefix {
 			if strings.HasPrefix(word, prefix) && !target.HasPlugin(plugin) {
 				return plugin
 			}

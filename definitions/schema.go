@@ -65,10 +65,10 @@ var (
 	vhostField = field{Type: typeString, Default: topology.DefaultVirtualHost}
 	nameField  = field{Type: typeString, Required: true}
 	// A permission pattern may be empty, in which case it matches nothing.
-	permissionField = field{Type: typePattern, Required: true, MayBeEmpty: true}
-	argumentsField  = field{Type: typeMap, Default: map[string]any{}}
-	durableField    = field{Type: typeBool, Default: true}
-	falseField      = field{Type: typeBool, Default: false}
+	permissionField   = field{Type: typePattern, Required: true, MayBeEmpty: true}
+	argumentsField    = field{Type: typeMap, Default: map[string]any{}}
+	durableField      = field{Type: typeBool, Default: true}
+	defaultFalseField = field{Type: typeBool, Default: false}
 )
 
 func byName(properties map[string]any) string { return Text(properties["name"]) }
@@ -119,11 +119,11 @@ var sections = []section{
 	}, byName},
 	{"exchanges", Exchange, map[string]field{
 		"name": nameField, "vhost": vhostField, "type": {Type: typeString, Required: true}, "durable": durableField,
-		"auto_delete": falseField, "internal": falseField, "arguments": argumentsField,
+		"auto_delete": defaultFalseField, "internal": defaultFalseField, "arguments": argumentsField,
 	}, byName},
 	{"queues", Queue, map[string]field{
 		"name": nameField, "vhost": vhostField, "type": {Type: typeString}, "durable": durableField,
-		"auto_delete": falseField,
+		"auto_delete": defaultFalseField,
 		"arguments":   argumentsField,
 	}, byName},
 	{"bindings", Binding, map[string]field{
@@ -270,17 +270,17 @@ const (
 	MigrationPattern = "^" + MigrationName + "(-back|-unrouted)?( |$)"
 )
 
-var migrationNames = regexp.MustCompile(MigrationPattern)
+var migrationNameRegexp = regexp.MustCompile(MigrationPattern)
 
 // BelongsToMigration reports whether a migration created the item for its own use.
 func (i Item) BelongsToMigration() bool {
 	switch i.Kind {
 	case User, Permission, GlobalParameter, Policy, OperatorPolicy, Exchange, Queue:
-		return migrationNames.MatchString(i.Name)
+		return migrationNameRegexp.MatchString(i.Name)
 	case Parameter:
-		return migrationNames.MatchString(i.Text("name"))
+		return migrationNameRegexp.MatchString(i.Text("name"))
 	case Binding:
-		return migrationNames.MatchString(i.Text("source"))
+		return migrationNameRegexp.MatchString(i.Text("source"))
 	}
 	return false
 }
@@ -408,9 +408,9 @@ func normalizeParameter(item Item) []Item {
 	case component == operatorPolicyComponent:
 		policy := map[string]any{"vhost": item.VHost, "name": p["name"]}
 		maps.Copy(policy, inner)
-		operator := NewItem(OperatorPolicy, policy)
-		operator.Position = item.Position
-		return []Item{operator}
+		operatorPolicy := NewItem(OperatorPolicy, policy)
+		operatorPolicy.Position = item.Position
+		return []Item{operatorPolicy}
 	}
 	return []Item{item}
 }

@@ -181,8 +181,8 @@ func (i Item) Problem(problem, remedy string) topology.Problem {
 // arguments.
 func warnAboutTypos(item Item, known []string, warn func(problem, remedy string)) {
 	for _, name := range slices.Sorted(maps.Keys(item.Object("arguments"))) {
-		if similar := suggest.DidYouMean(name, known); similar != "" && !slices.Contains(known, name) {
-			warn("has the argument "+name+", which RabbitMQ ignores", "remove it"+similar)
+		if suggestion := suggest.DidYouMean(name, known); suggestion != "" && !slices.Contains(known, name) {
+			warn("has the argument "+name+", which RabbitMQ ignores", "remove it"+suggestion)
 		}
 	}
 }
@@ -192,14 +192,14 @@ func warnAboutTypos(item Item, known []string, warn func(problem, remedy string)
 func (a *Application) findMessageLoss(
 	series topology.Series, queue Item, queueType string, policy Item,
 ) (problem, remedy string) {
-	get := func(name string) any { return effectiveSetting(queue, policy, name) }
-	exchange, hasDeadLetterExchange := get("dead-letter-exchange").(string)
-	key := Text(get("dead-letter-routing-key"))
-	_, hasQueue := a.Find(ID{Kind: Queue, VHost: queue.VHost, Name: key})
-	limit, hasLimit := get("delivery-limit").(int64)
+	setting := func(name string) any { return effectiveSetting(queue, policy, name) }
+	exchange, hasDeadLetterExchange := setting("dead-letter-exchange").(string)
+	deadLetterKey := Text(setting("dead-letter-routing-key"))
+	_, hasDeadLetterQueue := a.Find(ID{Kind: Queue, VHost: queue.VHost, Name: deadLetterKey})
+	limit, hasLimit := setting("delivery-limit").(int64)
 	isQuorum := queueType == topology.QuorumQueue
 	switch {
-	case isQuorum && get("expires") != nil && (hasDeadLetterExchange || get("message-ttl") != nil):
+	case isQuorum && setting("expires") != nil && (hasDeadLetterExchange || setting("message-ttl") != nil):
 		remedy = "make it a classic queue, or remove the expiry"
 		if a.defaultQueueType(queue.VHost) == topology.QuorumQueue {
 			remedy += ". If your applications declare such queues, remove the vhost's default_queue_type"
@@ -209,10 +209,10 @@ func (a *Application) findMessageLoss(
 	case hasDeadLetterExchange && !a.hasExchange(queue.VHost, exchange):
 		return fmt.Sprintf("dead-letters to the exchange %q, which is not in the definitions files", exchange),
 			"add it, or RabbitMQ will drop those messages"
-	case hasDeadLetterExchange && exchange == "" && key != "" && !hasQueue:
-		return fmt.Sprintf("dead-letters to the queue %q, which is not in the definitions files", key),
+	case hasDeadLetterExchange && exchange == "" && deadLetterKey != "" && !hasDeadLetterQueue:
+		return fmt.Sprintf("dead-letters to the queue %q, which is not in the definitions files", deadLetterKey),
 			"add it, or RabbitMQ will drop those messages"
-	case get("dead-letter-strategy") == "at-least-once" && get("overflow") != "reject-publish":
+	case setting("dead-letter-strategy") == "at-least-once" && setting("overflow") != "reject-publish":
 		return "can lose dead-lettered messages although its dead-letter strategy is at-least-once",
 			"set overflow to reject-publish"
 	// In a series without a default delivery limit, a negative limit does not mean "unlimited".

@@ -49,7 +49,7 @@ func TestClusterLifecycle(t *testing.T) {
 	out := s.MustUp().AsAdministrator()
 
 	t.Log("every node runs, HAProxy has every server up, and both protocols work")
-	requireRunning(t, out)
+	requireNodesRunning(t, out)
 	requireServersUp(t, out)
 	status, _ := httpGet(t.Context(), out.ManagementURL+"/api/overview", out.Username, out.Password)
 	assert.Equal(t, 200, status)
@@ -98,7 +98,7 @@ func TestClusterLifecycle(t *testing.T) {
 	s.Run("rabbit2", "rabbitmqctl", "reset")
 	s.Run("rabbit2", "rabbitmqctl", "start_app")
 	s.MustUp()
-	requireRunning(t, out)
+	requireNodesRunning(t, out)
 
 	t.Log("destroying the stack leaves nothing behind")
 	s.Destroy()
@@ -154,9 +154,9 @@ func eventually(t *testing.T, description string, check func(ctx context.Context
 	require.NoError(t, wait.Within(t.Context(), settleTime, 250*time.Millisecond, description, check))
 }
 
-// requireRunning waits until the cluster consists of exactly the stack's nodes, and all of them are
+// requireNodesRunning waits until the cluster consists of exactly the stack's nodes, and all of them are
 // running.
-func requireRunning(t *testing.T, out topology.Outputs) {
+func requireNodesRunning(t *testing.T, out topology.Outputs) {
 	t.Helper()
 	eventually(t, "all nodes to run", func(ctx context.Context) error {
 		status, body := httpGet(ctx, out.ManagementURL+"/api/nodes", out.Username, out.Password)

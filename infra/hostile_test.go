@@ -54,7 +54,7 @@ func TestHostileCallersAndNames(t *testing.T) {
 	assert.Equal(t, before, countDownEvents(), "HAProxy must not mark a server as down during the flood")
 
 	// Declare queues and streams with unusual names, in virtual hosts with unusual names.
-	queues := 0
+	queueCount := 0
 	for vhost, names := range map[string][]string{
 		"/":  {".", "..", "%2F", "-q", "a\x00\x01b", `"'\`, strings.Repeat("x", 255), "plain"},
 		"..": {"..", "plain"}, "a\tb": {"/", "plain"},
@@ -73,7 +73,7 @@ func TestHostileCallersAndNames(t *testing.T) {
 			kind := []string{"stream", "quorum", "quorum", "quorum"}[i%4]
 			_, err := channel.QueueDeclare(name, true, false, false, false, amqp.Table{"x-queue-type": kind})
 			require.NoError(t, err)
-			queues++
+			queueCount++
 		}
 		require.NoError(t, conn.Close())
 	}
@@ -94,8 +94,8 @@ func TestHostileCallersAndNames(t *testing.T) {
 			// The integer division counts a queue only if it has all three replicas.
 			replicated += len(q.Members) / 3
 		}
-		if replicated != queues {
-			return fmt.Errorf("%d of %d queues have three replicas: %s", replicated, queues, body)
+		if replicated != queueCount {
+			return fmt.Errorf("%d of %d queues have three replicas: %s", replicated, queueCount, body)
 		}
 		return nil
 	})

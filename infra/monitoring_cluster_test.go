@@ -67,7 +67,7 @@ func TestMonitoring(t *testing.T) {
 	output, err := s.Warren("declare").CombinedOutput()
 	require.NoErrorf(t, err, "%s", output)
 	monitored := monitoring.FromFirstHost(out)
-	prometheus.requireSeries(monitored)
+	prometheus.requireDashboardData(monitored)
 
 	t.Log("a second deployment changes nothing, and no alert fires")
 	result, err := s.Up(t.Context())
@@ -123,7 +123,7 @@ func TestMonitoring(t *testing.T) {
 	for _, node := range out.Nodes[:2] {
 		require.NoError(t, s.Docker.Start(t.Context(), node.Container))
 	}
-	requireRunning(t, out)
+	requireNodesRunning(t, out)
 
 	t.Log("new monitoring settings only replace Prometheus, which keeps its data")
 	address, stopPublishing := startProducer(t, s)
@@ -143,7 +143,7 @@ func TestMonitoring(t *testing.T) {
 	})
 
 	t.Log("the dashboards show the application's metrics")
-	prometheus.requireSeries(monitored)
+	prometheus.requireDashboardData(monitored)
 
 	t.Log("an external Prometheus monitors the stack, using the exported configuration")
 	address, stop := startExternalPrometheus(t, s, out)
@@ -226,7 +226,7 @@ func requireLogs(t *testing.T, s *livestack.Stack, out topology.Outputs) {
 	t.Helper()
 	output, err := s.Warren("logs", "--json", "--since", "1h").Output()
 	require.NoError(t, err)
-	isJSON := map[string]bool{}
+	hasJSONLine := map[string]bool{}
 	var last time.Time
 	for decoder := json.NewDecoder(bytes.NewReader(output)); decoder.More(); {
 		var line struct {
@@ -237,13 +237,14 @@ func requireLogs(t *testing.T, s *livestack.Stack, out topology.Outputs) {
 		// A line may be up to a second older than the line before it.
 		require.Less(t, last.Sub(line.Time), time.Second, "%s is out of order: %s", line.Container, line.Text)
 		last = line.Time
-		isJSON[line.Container] = isJSON[line.Container] || line.Text != "" && json.Valid([]byte(line.Text))
+		hasJSONLine[line.Container] = hasJSONLine[line.Container] || line.Text != "" &&
+			json.Valid([]byte(line.Text))
 	}
 	for _, name := range []string{out.Nodes[0].Container, out.Nodes[0].JoinJob, out.ReconcileJob} {
-		assert.True(t, isJSON[name], "%s logs JSON", name)
+		assert.True(t, hasJSONLine[name], "%s logs JSON", name)
 	}
-	assert.Contains(t, isJSON, out.LoadBalancer.Container)
-	assert.Contains(t, isJSON, out.Monitors()[0].Prometheus)
+	assert.Contains(t, hasJSONLine, out.LoadBalancer.Container)
+	assert.Contains(t, hasJSONLine, out.Monitors()[0].Prometheus)
 }
 
 // metricsWithoutData lists the dashboard metrics for which this test's stack has no series, with the
@@ -255,9 +256,9 @@ var metricsWithoutData = map[string]string{
 // prometheusClient queries a Prometheus server.
 type prometheusClient struct {
 	t *testing.T
-	// out provides the credentials, and url is the address of the server.
-	out topology.Outputs
-	url string
+	// outputs provides the credentials, and url is the address of the server.
+	outputs topology.Outputs
+	url     string
 }
 
 // getData calls an endpoint of the Prometheus API, and decodes the data field of the response into data.
@@ -268,7 +269,8 @@ func (client prometheusClient) getData(path string, data any) {
 		wait.Within(client.t.Context(), time.Minute, time.Second, "a response from Prometheus",
 			func(ctx context.Context) error {
 				var status int
-				status, body = httpGet(ctx, client.url+"/api/v1/"+path, client.out.Username, client.out.StatsPassword)
+				status,
+					body = httpGet(ctx, client.url+"/api/v1/"+path, client.outputs.Username, client.outputs.StatsPassword)
 				// Status 0 means that there was no response, which can happen on a busy machine.
 				if status == 0 {
 					return errors.New("no response")
@@ -317,8 +319,8 @@ func (client prometheusClient) alerts(states ...string) []string {
 	return names
 }
 
-// requireSeries requires that every dashboard query returns at least one series.
-func (client prometheusClient) requireSeries(s monitoring.Stack) {
+// requireDashboardData requires that every dashboard query returns at least one series.
+func (client prometheusClient) requireDashboardData(s monitoring.Stack) {
 	client.t.Helper()
 	isExempt := func(expr string) bool {
 		for metric := range metricsWithoutData {

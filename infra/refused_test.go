@@ -45,11 +45,11 @@ func TestRefusedDeploymentsChangeNothing(t *testing.T) {
 	s := livestack.New(t, nil)
 	out := s.MustUp()
 	require.NotEmpty(t, out.Owner)
-	outputs, containers := outputsOf(t, s), containersOf(t, s)
+	outputsBefore, containersBefore := outputsOf(t, s), containersOf(t, s)
 	assertUnchanged := func(step string) {
 		t.Helper()
-		assert.Equal(t, outputs, outputsOf(t, s), step)
-		assert.Equal(t, containers, containersOf(t, s), step)
+		assert.Equal(t, outputsBefore, outputsOf(t, s), step)
+		assert.Equal(t, containersBefore, containersOf(t, s), step)
 	}
 
 	t.Log("a missing image, together with a new username")
@@ -113,7 +113,7 @@ func TestAPreviewOfAStoppedNodeChangesNothing(t *testing.T) {
 		strings.ReplaceAll(preview.StdOut, "  ", " "))
 	t.Log(preview.StdOut)
 	s.MustUp()
-	requireRunning(t, out)
+	requireNodesRunning(t, out)
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, []string{"same"}, mapKeys(*result.Summary.ResourceChanges))

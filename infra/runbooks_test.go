@@ -34,9 +34,9 @@ import (
 const (
 	// ordersQueue is a quorum queue that should have a replica on every node.
 	ordersQueue = "orders"
-	// backlog is the number of messages that are left in ordersQueue after each step, and must survive the
+	// backlogSize is the number of messages that are left in ordersQueue after each step, and must survive the
 	// next.
-	backlog = 100
+	backlogSize = 100
 
 	// upCommand deploys the stack, and checkCommand fails if the cluster differs from the definitions files.
 	upCommand    = "warren up"
@@ -71,7 +71,7 @@ func TestRunbooks(t *testing.T) {
 	require.NoError(t, err)
 	assert.NotContains(t, result.StdOut, "customTimeouts", "the Docker provider must not wait for anything")
 	r.runDocumented(checkCommand) // The deployment has applied the definitions.
-	r.publish(r.awaitHealthy(3))
+	r.publishBacklog(r.awaitHealthy(3))
 
 	for _, step := range []struct {
 		name string
@@ -99,8 +99,8 @@ func TestRunbooks(t *testing.T) {
 			r := &operator{t: t, repository: repository, Stack: r.ForSubtest(t)}
 			step.do(r)
 			c := r.awaitHealthy(3)
-			r.consume(c)
-			r.publish(c)
+			r.consumeBacklog(c)
+			r.publishBacklog(c)
 		})
 		if !passed {
 			return
@@ -198,7 +198,7 @@ func checkProtection(r *operator) {
 	for _, command := range []string{"verify", "soak"} {
 		output, err := r.Warren(command).CombinedOutput()
 		require.Error(t, err)
-		assert.Regexp(t, fmt.Sprintf("its %d messages at risk.*warren:protect", backlog), string(output))
+		assert.Regexp(t, fmt.Sprintf("its %d messages at risk.*warren:protect", backlogSize), string(output))
 	}
 	_, err = r.Pulumi.Preview(t.Context(), optpreview.Replace([]string{"**"}))
 	require.ErrorContains(t, err, "identity is in use and cannot be replaced")
@@ -238,8 +238,8 @@ func replaceVolume(r *operator) {
 func maintain(r *operator) {
 	r.runDocumented("warren stop rabbit2")
 	c := r.connect()
-	r.consume(c)
-	r.publish(c)
+	r.consumeBacklog(c)
+	r.publishBacklog(c)
 	r.runDocumented("warren start rabbit2")
 }
 
@@ -253,40 +253,40 @@ func stopAndStart(r *operator) {
 // close a connection.
 func rotateSecrets(r *operator) {
 	t := r.t
-	before := r.connect()
-	nodes := r.NodeIDs()
+	oldCluster := r.connect()
+	nodeIDsBefore := r.NodeIDs()
 	serials := func() (all []string) {
-		for _, node := range before.Nodes() {
-			chain, err := before.CertificateOf(t.Context(), node)
+		for _, node := range oldCluster.Nodes() {
+			chain, err := oldCluster.CertificateOf(t.Context(), node)
 			require.NoError(t, err)
 			all = append(all, chain[0].SerialNumber.String())
 		}
-		chain, err := before.CertificateOfBalancer(t.Context(), before.LoadBalancers()[0])
+		chain, err := oldCluster.CertificateOfBalancer(t.Context(), oldCluster.LoadBalancers()[0])
 		require.NoError(t, err)
 		return append(all, chain[0].SerialNumber.String())
 	}
 	oldSerials := serials()
-	connection := r.dial(before, before.Outputs().AMQPURL)
+	connection := r.dial(oldCluster, oldCluster.Outputs().AMQPURL)
 	r.SetSecret("warren:adminPassword", "second-of-admin")
 	r.SetSecret(`warren:userPasswords["app"]`, "second-of-app")
 	r.runDocumented(`warren pulumi config set warren:tlsRenew "$(date)" --stack prod`, upCommand)
 
-	assert.Equal(t, nodes, r.NodeIDs())
+	assert.Equal(t, nodeIDsBefore, r.NodeIDs())
 	_, err := connection.Channel()
 	assert.NoError(t, err, "an existing connection must stay open")
 	for _, serial := range serials() {
 		assert.NotContains(t, oldSerials, serial)
 	}
 	for password, endpoint := range map[string]string{
-		"second-of-admin": before.Outputs().AsAdministrator().AMQPURL,
-		"second-of-app":   before.Outputs().AsUser("app").AMQPURL,
+		"second-of-admin": oldCluster.Outputs().AsAdministrator().AMQPURL,
+		"second-of-app":   oldCluster.Outputs().AsUser("app").AMQPURL,
 	} {
-		_, err := before.DialAMQP(t.Context(), endpoint, nil)
+		_, err := oldCluster.DialAMQP(t.Context(), endpoint, nil)
 		assert.ErrorIs(t, err, amqp.ErrCredentials, "the old password must be rejected")
 		u, err := url.Parse(endpoint)
 		require.NoError(t, err)
 		u.User = url.UserPassword(u.User.Username(), password)
-		r.dial(before, u.String())
+		r.dial(oldCluster, u.String())
 	}
 }
 
@@ -369,7 +369,7 @@ func moveAndRebuild(r *operator) {
 		}
 		require.NoError(t, wait.Within(t.Context(), livetest.RecoveryTimeout, time.Second, step[0], run))
 	}
-	newStack.consume(newStack.connect())
+	newStack.consumeBacklog(newStack.connect())
 
 	r.runDocumented("warren export >backup.yaml",
 		"docker ps -aq --filter label=warren.stack=prod | xargs -r docker rm -f",
@@ -380,7 +380,7 @@ func moveAndRebuild(r *operator) {
 	r.Configure(map[string]any{"warren:application": "backup.yaml"})
 	r.runDocumented(upCommand+" --lost", checkCommand)
 	assert.Equal(t, oldOutputs.CACertificate, r.Outputs().CACertificate)
-	r.publish(r.awaitHealthy(3)) // The queue has been recreated, but it is empty.
+	r.publishBacklog(r.awaitHealthy(3)) // The queue has been recreated, but it is empty.
 }
 
 // operator performs the steps of the runbooks on a stack.
@@ -470,8 +470,8 @@ func (r *operator) channel(c *cluster.Cluster) *amqp.Channel {
 	return channel
 }
 
-// publish publishes the backlog to ordersQueue.
-func (r *operator) publish(c *cluster.Cluster) {
+// publishBacklog publishes the backlog to ordersQueue.
+func (r *operator) publishBacklog(c *cluster.Cluster) {
 	r.t.Helper()
 	channel := r.channel(c)
 	defer channel.Close()
@@ -482,7 +482,7 @@ func (r *operator) publish(c *cluster.Cluster) {
 	require.NoError(r.t, err)
 	require.Zero(r.t, queue.Messages)
 	require.NoError(r.t, channel.Confirm(false))
-	for i := range backlog {
+	for i := range backlogSize {
 		confirm, err := channel.PublishWithDeferredConfirm("", ordersQueue, false, false,
 			amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte(strconv.Itoa(i))})
 		require.NoError(r.t, err)
@@ -490,19 +490,19 @@ func (r *operator) publish(c *cluster.Cluster) {
 	}
 }
 
-// consume consumes the backlog from ordersQueue, and requires that all messages arrive in order.
-func (r *operator) consume(c *cluster.Cluster) {
+// consumeBacklog consumes the backlog from ordersQueue, and requires that all messages arrive in order.
+func (r *operator) consumeBacklog(c *cluster.Cluster) {
 	r.t.Helper()
 	channel := r.channel(c)
 	defer channel.Close()
 	deliveries, err := channel.Consume(ordersQueue, ordersQueue, false, false, false, false, nil)
 	require.NoError(r.t, err)
-	for i := range backlog {
+	for i := range backlogSize {
 		require.Equal(r.t, strconv.Itoa(i), string((<-deliveries).Body))
 	}
 	// Acknowledge all messages with a single ack. With separate acks, RabbitMQ may hold some back while the
 	// queue is busy, and drops those when the channel closes.
-	require.NoError(r.t, channel.Ack(backlog, true))
+	require.NoError(r.t, channel.Ack(backlogSize, true))
 	// This returns once the queue has applied the ack and the cancel.
 	require.NoError(r.t, channel.Cancel(ordersQueue, false))
 }

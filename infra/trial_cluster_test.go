@@ -61,7 +61,7 @@ func TestTrials(t *testing.T) {
 	require.NoError(t, err)
 	s.Configure(map[string]any{"warren:files": map[string]string{"/etc/rabbitmq/ca.pem": authority.Chain}})
 	s.SetSecret(`warren:files["/etc/rabbitmq/token"]`, "s3cret")
-	requireRunning(t, s.MustUp())
+	requireNodesRunning(t, s.MustUp())
 	s.Run("rabbit3", "grep", "-q", "s3cret", "/etc/rabbitmq/token")
 	requireNoSecrets(t, s, "s3cret")
 }

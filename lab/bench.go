@@ -23,7 +23,7 @@ import (
 // benchFlags contains the flags of `warren-lab bench`.
 type benchFlags struct {
 	bench.Options
-	stack, outputs     string   // where to get the stack outputs: --stack and --outputs
+	stack, outputsFile string // where to get the stack outputs: --stack and --outputs
 	// comparisons and sides select what to measure: --only and --side. A comparison is a benchmark that
 	// measures several variants, such as two settings or two clients. Each variant is called a side.
 	comparisons, sides []string
@@ -51,7 +51,7 @@ func newBench() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVarP(&f.stack, "stack", "s", "dev", "name of the running stack")
-	flags.StringVar(&f.outputs, "outputs", "", "read the stack outputs from `FILE` (- for standard input)")
+	flags.StringVar(&f.outputsFile, "outputs", "", "read the stack outputs from `FILE` (- for standard input)")
 	flags.StringSliceVar(&f.comparisons, "only", nil, "run only the comparisons or groups with these `NAMES`")
 	flags.StringArrayVar(&f.sides, "side", nil, "measure only the side `NAME` of each comparison (repeatable)")
 	flags.BoolVar(&f.list, "list", false, "list the comparisons and their sides, then exit")
@@ -142,11 +142,11 @@ func (f *benchFlags) printResults(stdout io.Writer, run bench.Run) error {
 }
 
 func (f *benchFlags) readOutputs(ctx context.Context) (topology.Outputs, error) {
-	switch f.outputs {
+	switch f.outputsFile {
 	case "":
 		return cluster.StackOutputs(ctx, ".", f.stack, "")
 	case "-":
 		return cluster.DecodeOutputs(os.Stdin)
 	}
-	return cluster.ReadOutputs(f.outputs)
+	return cluster.ReadOutputs(f.outputsFile)
 }

@@ -74,7 +74,7 @@ func newHosts() *cobra.Command {
 
 func newHostsUp() *cobra.Command {
 	var name, prefix string
-	var newest bool
+	var newestDocker bool
 	cmd := &cobra.Command{
 		Use:     "up N",
 		Short:   "Create a lab of N hosts and print a stack file that uses them",
@@ -90,7 +90,7 @@ func newHostsUp() *cobra.Command {
 				return fmt.Errorf("--prefix: %w", err)
 			}
 			var engines []hosts.Docker
-			if newest {
+			if newestDocker {
 				for i := range count {
 					engines = append(engines, hosts.Docker{Newest: true, ContainerdStore: i%2 == 0})
 				}
@@ -110,7 +110,7 @@ func newHostsUp() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&name, "name", defaultLab, "the name of the lab")
 	cmd.Flags().StringVar(&prefix, "prefix", "", "the `NETWORK` of the hosts, such as 10.77.0.0/24")
-	cmd.Flags().BoolVar(&newest, "newest-docker", false,
+	cmd.Flags().BoolVar(&newestDocker, "newest-docker", false,
 		"run the newest Docker version in Debian, with the containerd image store on every second host")
 	return cmd
 }

@@ -44,8 +44,8 @@ import (
 )
 `
 
-// exampleProgram declares the identifiers that the examples use without defining them.
-const exampleProgram = "package example\n" + exampleImports + `
+// exampleDeclarations declares the identifiers that the examples use without defining them.
+const exampleDeclarations = "package example\n" + exampleImports + `
 var (
 	ctx            context.Context
 	endpoints, urls []string
@@ -105,12 +105,12 @@ func exampleFile(page string, line int, code string) string {
 func typeCheck(t *testing.T, imports types.Importer, examples []string) []string {
 	t.Helper()
 	var problems []string
-	files := token.NewFileSet()
-	program, err := parser.ParseFile(files, "", exampleProgram, 0)
+	fileSet := token.NewFileSet()
+	program, err := parser.ParseFile(fileSet, "", exampleDeclarations, 0)
 	require.NoError(t, err)
 	parsed := []*ast.File{program}
 	for _, text := range examples {
-		file, err := parser.ParseFile(files, "", text, 0)
+		file, err := parser.ParseFile(fileSet, "", text, 0)
 		if err != nil {
 			problems = append(problems, err.Error())
 			continue
@@ -124,7 +124,7 @@ func typeCheck(t *testing.T, imports types.Importer, examples []string) []string
 			problems = append(problems, err.Error())
 		}
 	}}
-	_, _ = config.Check("example", files, parsed, nil) // Errors are passed to config.Error.
+	_, _ = config.Check("example", fileSet, parsed, nil) // Errors are passed to config.Error.
 	return problems
 }
 
@@ -141,12 +141,12 @@ func newImporter(t *testing.T) types.Importer {
 	list.Stderr = os.Stderr
 	output, err := list.Output()
 	require.NoError(t, err)
-	compiled := map[string]string{}
+	exportFiles := map[string]string{}
 	for line := range strings.Lines(string(output)) {
 		path, file, _ := strings.Cut(strings.TrimSpace(line), "=")
-		compiled[path] = file
+		exportFiles[path] = file
 	}
 	return importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
-		return os.Open(compiled[path])
+		return os.Open(exportFiles[path])
 	})
 }

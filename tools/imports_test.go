@@ -87,7 +87,7 @@ func TestViolationsAreFound(t *testing.T) {
 func violations(packages []sourcePackage) []string {
 	var problems []string
 	for _, p := range packages {
-		dir := directoryOf(p.path)
+		dir := layerOf(p.path)
 		allowed, known := mayImport[dir]
 		if !known {
 			problems = append(problems, p.path+" is not in a known directory: add it to mayImport")
@@ -97,7 +97,7 @@ func violations(packages []sourcePackage) []string {
 			allowedText = "nothing from this module"
 		}
 		for _, imported := range p.imports {
-			other := directoryOf(imported)
+			other := layerOf(imported)
 			shared := other == "internal" && dir != "clients" // clients is a standalone library.
 			if other != dir && !shared && !slices.Contains(allowed, other) {
 				problems = append(problems,
@@ -109,8 +109,8 @@ func violations(packages []sourcePackage) []string {
 	return problems
 }
 
-// directoryOf returns the key in mayImport that applies to a package.
-func directoryOf(path string) string {
+// layerOf returns the key in mayImport that applies to a package.
+func layerOf(path string) string {
 	if path == "definitions/live" {
 		return path
 	}

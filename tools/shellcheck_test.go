@@ -10,7 +10,7 @@ import (
 
 // shellcheck runs shellcheck in the repository root with the given standard input and arguments, and
 // returns its output. It skips the test if shellcheck is not installed.
-func shellcheck(t *testing.T, text string, args ...string) (string, error) {
+func shellcheck(t *testing.T, stdin string, args ...string) (string, error) {
 	t.Helper()
 	path, err := exec.LookPath("shellcheck")
 	if err != nil {
@@ -18,7 +18,7 @@ func shellcheck(t *testing.T, text string, args ...string) (string, error) {
 	}
 	command := exec.CommandContext(t.Context(), path, append([]string{"--external-sources"}, args...)...)
 	command.Dir = ".."
-	command.Stdin = strings.NewReader(text)
+	command.Stdin = strings.NewReader(stdin)
 	output, err := command.CombinedOutput()
 	return string(output), err
 }

@@ -126,7 +126,7 @@ func (c *Cluster) VirtualAMQP() string {
 	if c.VirtualAddress == "" {
 		return ""
 	}
-	return c.balancedHostPort(c.balancedAMQPPort())
+	return c.balancedEndpoint(c.balancedAMQPPort())
 }
 
 // balancedAddress returns the address for clients that can only be configured with a single address. This

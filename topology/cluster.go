@@ -96,9 +96,9 @@ type Host struct {
 	DataDirectory string `json:"dataDirectory,omitempty"`
 }
 
-// HostPorts returns the ports of a node's container that must be reachable from the other hosts, and are
+// InterHostPorts returns the ports of a node's container that must be reachable from the other hosts, and are
 // therefore published. The ports for clients are not included.
-func (c *Cluster) HostPorts() []int {
+func (c *Cluster) InterHostPorts() []int {
 	metrics, _ := MetricsPorts(c.HasTLS())
 	ports := []int{EPMDPort, DistributionPort, metrics, AgentPort}
 	for port := FirstStreamPort; port <= LastStreamPort; port++ {
@@ -145,11 +145,11 @@ func (c *Cluster) PublishAddress(host string) string {
 // RemoteNodeAddresses maps the name of each node that is not on the given host to the address of the node's
 // host. Containers on the given host cannot resolve these names through Docker's DNS.
 func (c *Cluster) RemoteNodeAddresses(host string) map[string]string {
-	names := map[string]string{}
+	addresses := map[string]string{}
 	for _, n := range c.Nodes {
 		if n.Host != host {
-			names[n.Name] = c.Host(n.Host).Address
+			addresses[n.Name] = c.Host(n.Host).Address
 		}
 	}
-	return names
+	return addresses
 }

@@ -38,17 +38,17 @@ const (
 const dockerHub = `^((index\.|registry-1\.)?docker\.io/)?`
 
 var (
-	ownImage      = regexp.MustCompile(dockerHub + ImagePrefix)
-	officialImage = regexp.MustCompile(dockerHub +
+	ownImagePattern      = regexp.MustCompile(dockerHub + ImagePrefix)
+	officialImagePattern = regexp.MustCompile(dockerHub +
 		`((library/)?(rabbitmq|haproxy)|prom/(prometheus|alertmanager)|grafana/grafana)` +
 		`(:\w[\w.-]*)?(@sha256:[0-9a-f]{64})?$`)
 )
 
 // IsOwnImage reports whether a reference names one of the images that Warren builds.
-func IsOwnImage(reference string) bool { return ownImage.MatchString(reference) }
+func IsOwnImage(reference string) bool { return ownImagePattern.MatchString(reference) }
 
 // IsOfficialImage reports whether a reference names an official image of a program that Warren deploys.
-func IsOfficialImage(reference string) bool { return officialImage.MatchString(reference) }
+func IsOfficialImage(reference string) bool { return officialImagePattern.MatchString(reference) }
 
 // Images returns the references of all images that the stack's containers use.
 func (c *Cluster) Images() []string {

@@ -13,11 +13,11 @@ const (
 	// A node needs two descriptors per connection, plus a fixed number for queues, logs and the Erlang
 	// distribution.
 	descriptorsPerConnection = 2
-	nodeDescriptors          = 8192
+	fixedNodeDescriptors     = 8192
 	// HAProxy needs one descriptor for each side of a proxied connection, plus a fixed number for listeners,
 	// health checks and pipes.
 	descriptorsPerProxiedConnection = 2
-	balancerDescriptors             = 1024
+	fixedBalancerDescriptors        = 1024
 
 	// These are the connection limits of HAProxy's ports other than the AMQP port. They are separate from the
 	// AMQP limit, so that the management UI and the statistics page still respond when the AMQP limit has been
@@ -36,19 +36,21 @@ const (
 	// 9 KiB is not multiplied by the number of workers: a connection belongs to only one worker, and the
 	// nodes' connection limits cap the total for all workers, however often HAProxy reloads.
 	connectionMemory = 10 << 10
-	// balancerMemory is the memory for HAProxy's processes, in bytes. Besides the old workers, there are
+	// balancerProcessMemory is the memory for HAProxy's processes, in bytes. Besides the old workers, there are
 	// three: the master, the current worker, and one more during a reload. Each uses 5 MiB on 2 cores and 13
 	// MiB on 32 cores (measured with HAProxy 2.6).
-	balancerMemory = (maxOldWorkers + 3) * (16 << 20)
+	balancerProcessMemory = (maxOldWorkers + 3) * (16 << 20)
 	// minBalancerMemory is the lowest memory limit of HAProxy's container, in bytes.
 	minBalancerMemory = 256 << 20
-	// balancedNodes is the number of fully loaded nodes that HAProxy's memory limit is sized for. It is
+	// balancerSizedForNodes is the number of fully loaded nodes that HAProxy's memory limit is sized for. It is
 	// independent of the actual number of nodes, because adding a node must not change HAProxy's container.
-	balancedNodes = 8
+	balancerSizedForNodes = 8
 )
 
 // OpenFiles returns the number of file descriptors that a node needs to reach its connection limit.
-func (c *Cluster) OpenFiles() int { return descriptorsPerConnection*c.ConnectionMax + nodeDescriptors }
+func (c *Cluster) OpenFiles() int {
+	return descriptorsPerConnection*c.ConnectionMax + fixedNodeDescriptors
+}
 
 // WantedOpenFiles returns the open file limit to set for a node, provided that the Docker engine allows it.
 // The engine's default may be too low. It may also be so high that it wastes memory, because Erlang sizes
@@ -57,7 +59,7 @@ func (c *Cluster) WantedOpenFiles() int { return max(c.OpenFiles(), recommendedO
 
 // MaxConnections returns the number of connections that a node can accept with the given open file limit.
 func MaxConnections(openFiles int) int {
-	return (openFiles - nodeDescriptors) / descriptorsPerConnection
+	return (openFiles - fixedNodeDescriptors) / descriptorsPerConnection
 }
 
 // BalancerLimits contains the limits of an HAProxy process.
@@ -80,21 +82,22 @@ type BalancerLimits struct {
 
 // BalancerLimits returns the limits that apply to each load balancer.
 func (c *Cluster) BalancerLimits() BalancerLimits {
-	const processLimit = (MaxOpenFiles-balancerDescriptors)/descriptorsPerProxiedConnection - maxOtherConnections
-	amqp := min(min(len(c.Nodes), balancedNodes)*c.ConnectionMax, processLimit)
+	const processLimit = (MaxOpenFiles-fixedBalancerDescriptors)/descriptorsPerProxiedConnection - maxOtherConnections
+	amqp := min(min(len(c.Nodes), balancerSizedForNodes)*c.ConnectionMax, processLimit)
 	return BalancerLimits{
 		AMQPConnectionMax:       amqp,
 		ManagementConnectionMax: maxManagementConnections,
 		StatsConnectionMax:      maxStatsConnections,
 		MetricsConnectionMax:    maxMetricsConnections,
-		DescriptorLimit:         descriptorsPerProxiedConnection*(amqp+maxOtherConnections) + balancerDescriptors,
-		OldWorkers:              maxOldWorkers,
+		DescriptorLimit: descriptorsPerProxiedConnection*(amqp+maxOtherConnections) +
+			fixedBalancerDescriptors,
+		OldWorkers: maxOldWorkers,
 	}
 }
 
 // LoadBalancerMemory returns the memory limit of HAProxy's container, in bytes.
 func (c *Cluster) LoadBalancerMemory() int64 {
-	return max(minBalancerMemory, balancerMemory+balancedNodes*connectionMemory*int64(c.ConnectionMax))
+	return max(minBalancerMemory, balancerProcessMemory+balancerSizedForNodes*connectionMemory*int64(c.ConnectionMax))
 }
 
 const (

@@ -80,7 +80,7 @@ func (m Monitor) Memory() int64 {
 // Output returns the stack output that describes how to reach the monitor.
 func (m Monitor) Output() MonitorOutput {
 	c := m.Cluster
-	url := func(port int) string { return c.httpURL(c.hostPort(m.Host, port), "") }
+	url := func(port int) string { return c.httpURL(c.publishedEndpoint(m.Host, port), "") }
 	out := MonitorOutput{
 		Host:            m.Host,
 		Prometheus:      m.ContainerName(PrometheusHost),

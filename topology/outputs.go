@@ -190,7 +190,7 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 
 	for _, b := range c.Balancers() {
 		out.ManagementURLs = append(out.ManagementURLs,
-			c.httpURL(c.hostPort(b.Host, c.balancedManagementPort()), ""))
+			c.httpURL(c.publishedEndpoint(b.Host, c.balancedManagementPort()), ""))
 		balancer := LoadBalancerOutput{
 			Container:      b.ContainerName(),
 			Config:         b.ConfigJobName(),
@@ -213,8 +213,8 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 
 	out.LoadBalancer = out.LoadBalancers[0]
 	out = out.withUser(c.UserOutput(c.Username, s.AdminPassword, DefaultVirtualHost))
-	out.ManagementURL = c.httpURL(c.balancedHostPort(c.balancedManagementPort()), "")
-	out.StatsURL = c.httpURL(c.balancedHostPort(c.clientPort(c.Ports.Stats)), StatsPath)
+	out.ManagementURL = c.httpURL(c.balancedEndpoint(c.balancedManagementPort()), "")
+	out.StatsURL = c.httpURL(c.balancedEndpoint(c.clientPort(c.Ports.Stats)), StatsPath)
 	for _, n := range c.Nodes {
 		out.Nodes = append(out.Nodes, NodeOutput{
 			Name:           n.Name,
@@ -288,18 +288,18 @@ func (o Outputs) withEndpoints(change func(*url.URL)) Outputs {
 // UserOutput returns the endpoints with which a user logs in to a virtual host.
 func (c *Cluster) UserOutput(name, password, vhost string) UserOutput {
 	uriFor := func(address string) string { return c.amqpURI(name, password, address, vhost) }
-	out := UserOutput{Password: password, AMQPURL: uriFor(c.balancedHostPort(c.balancedAMQPPort()))}
+	out := UserOutput{Password: password, AMQPURL: uriFor(c.balancedEndpoint(c.balancedAMQPPort()))}
 	containerPort := AMQPPort
 	if c.HasTLS() {
 		containerPort = AMQPTLSPort
 	}
 	out.InternalAMQPURL = uriFor(net.JoinHostPort(LoadBalancerHost, strconv.Itoa(containerPort)))
 	for _, n := range c.Nodes {
-		out.AMQPURLs = append(out.AMQPURLs, uriFor(c.hostPort(n.Host, c.clientPort(n.AMQPPort))))
+		out.AMQPURLs = append(out.AMQPURLs, uriFor(c.publishedEndpoint(n.Host, c.clientPort(n.AMQPPort))))
 	}
 	for _, b := range c.Balancers() {
 		out.BalancedAMQPURLs = append(out.BalancedAMQPURLs,
-			uriFor(c.hostPort(b.Host, c.balancedAMQPPort())))
+			uriFor(c.publishedEndpoint(b.Host, c.balancedAMQPPort())))
 	}
 	return out
 }
@@ -322,13 +322,13 @@ func (c *Cluster) httpURL(address, path string) string {
 	return u.String()
 }
 
-// balancedHostPort returns the host:port at which clients reach a load balancer port.
-func (c *Cluster) balancedHostPort(port int) string {
+// balancedEndpoint returns the host:port at which clients reach a load balancer port.
+func (c *Cluster) balancedEndpoint(port int) string {
 	return net.JoinHostPort(c.balancedAddress(), strconv.Itoa(port))
 }
 
-// hostPort returns the host:port at which a published port is reached. If the port is published on all
-// interfaces, the result uses the loopback address.
-func (c *Cluster) hostPort(host string, port int) string {
+// publishedEndpoint returns the host:port at which a published port is reached. If the port is published on
+// all interfaces, the result uses the loopback address.
+func (c *Cluster) publishedEndpoint(host string, port int) string {
 	return net.JoinHostPort(c.connectAddress(host), strconv.Itoa(port))
 }

@@ -19,31 +19,31 @@ func TestOutputsHaveTheExpectedKeys(t *testing.T) {
 	require.NoError(t, err)
 	text, err := json.Marshal(c.Outputs(sampleSecrets))
 	require.NoError(t, err)
-	var keys map[string]any
-	require.NoError(t, json.Unmarshal(text, &keys))
+	var outputs map[string]any
+	require.NoError(t, json.Unmarshal(text, &outputs))
 	assert.Equal(t, []string{
 		"amqpUrl", "amqpUrls", "application", "balancedAmqpUrls", "connectionMax", "internalAmqpUrl",
 		"loadBalancer",
 		"loadBalancers", "managementUrl", "managementUrls", "network", "nodes", "owner", "password", "protected",
 		"rabbitmqSeries", "reconcileJob", "selfTest", "stack", "statsPassword", "statsUrl", "username", "users",
 		"warrenVersion",
-	}, slices.Sorted(maps.Keys(keys)))
+	}, slices.Sorted(maps.Keys(outputs)))
 	assert.Equal(t, map[string]any{
 		"name": "rabbit2", "nodeName": "rabbit@rabbit2", "container": "warren-dev-rabbit2", "type": "disc",
 		"amqpPort": 5673.0, "managementPort": 15673.0, "joinJob": "warren-dev-rabbit2-join",
-	}, keys["nodes"].([]any)[1])
+	}, outputs["nodes"].([]any)[1])
 	assert.Equal(t, map[string]any{
 		"container": "warren-dev-haproxy", "config": "warren-dev-haproxy-config",
 		"amqpPort": 5671.0, "managementPort": 15671.0, "statsPort": 8404.0,
-	}, keys["loadBalancer"])
-	assert.Equal(t, []any{keys["loadBalancer"]}, keys["loadBalancers"])
-	assert.Equal(t, "dev", keys["stack"])
-	assert.Equal(t, "warren-dev-reconcile", keys["reconcileJob"])
-	assert.Equal(t, "warren-dev", keys["network"])
-	assert.Equal(t, "http://127.0.0.1:15671", keys["managementUrl"])
-	assert.Equal(t, []any{"http://127.0.0.1:15671"}, keys["managementUrls"])
-	assert.Equal(t, "http://127.0.0.1:8404/stats", keys["statsUrl"])
-	assert.Equal(t, "4.3", keys["rabbitmqSeries"])
+	}, outputs["loadBalancer"])
+	assert.Equal(t, []any{outputs["loadBalancer"]}, outputs["loadBalancers"])
+	assert.Equal(t, "dev", outputs["stack"])
+	assert.Equal(t, "warren-dev-reconcile", outputs["reconcileJob"])
+	assert.Equal(t, "warren-dev", outputs["network"])
+	assert.Equal(t, "http://127.0.0.1:15671", outputs["managementUrl"])
+	assert.Equal(t, []any{"http://127.0.0.1:15671"}, outputs["managementUrls"])
+	assert.Equal(t, "http://127.0.0.1:8404/stats", outputs["statsUrl"])
+	assert.Equal(t, "4.3", outputs["rabbitmqSeries"])
 }
 
 func TestAMQPURLsEscapeCredentials(t *testing.T) {

@@ -25,8 +25,8 @@ type Secrets struct {
 	ErlangCookie string
 }
 
-// derivedBytes is the length of a derived password before base64 encoding, 192 bits.
-const derivedBytes = 24
+// derivedPasswordBytes is the length of a derived password before base64 encoding, 192 bits.
+const derivedPasswordBytes = 24
 
 // AgentPassword returns the password of [AgentUsername]. It is derived from the Erlang cookie, so that
 // every container with the cookie can log in. It changes only when the cookie changes.
@@ -41,7 +41,7 @@ func (s Secrets) UserPassword(user string) string {
 
 // derivePassword derives a password for the given purpose from the Erlang cookie.
 func (s Secrets) derivePassword(purpose string) string {
-	key, err := hkdf.Key(sha256.New, []byte(s.ErlangCookie), nil, purpose, derivedBytes)
+	key, err := hkdf.Key(sha256.New, []byte(s.ErlangCookie), nil, purpose, derivedPasswordBytes)
 	if err != nil {
 		panic("topology: " + err.Error()) // HKDF fails only if too many bytes are requested.
 	}
@@ -96,10 +96,10 @@ const (
 // survives a manual password change, so Warren overwrites the password only when the configured password
 // changes. The tag grants no permissions, and reveals nothing without the Erlang cookie.
 func (s Secrets) PasswordTag(username string) string {
-	const length = 6
+	const macBytes = 6
 	mac := hmac.New(sha256.New, []byte(s.ErlangCookie))
 	_, _ = fmt.Fprintf(mac, "%s\x00%s", username, s.AdminPassword) // Writing to a hash never fails.
-	return ManagedTag + "-" + hex.EncodeToString(mac.Sum(nil)[:length])
+	return ManagedTag + "-" + hex.EncodeToString(mac.Sum(nil)[:macBytes])
 }
 
 // ManagedUsers returns the names of the users that Warren creates: the administrator and the agent's user.

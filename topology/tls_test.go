@@ -43,8 +43,8 @@ func TestPortsWithTLS(t *testing.T) {
 	require.NoError(t, err)
 	// On several hosts, each node uses the ports that the first node uses on a single machine.
 	assert.Equal(t, []int{5772, 15772, 5771, 15771, 8504}, hostPorts(multiHost))
-	assert.NotContains(t, multiHost.HostPorts(), topology.AMQPPort)
-	assert.NotContains(t, multiHost.HostPorts(), topology.ManagementPort)
+	assert.NotContains(t, multiHost.InterHostPorts(), topology.AMQPPort)
+	assert.NotContains(t, multiHost.InterHostPorts(), topology.ManagementPort)
 }
 
 // A multi-host stack publishes its metrics ports, because Prometheus may run on another host. If TLS is
@@ -77,9 +77,9 @@ func TestMetricsPortsArePublishedOnlyWithHosts(t *testing.T) {
 			}
 			assert.Equal(t, test.want, got)
 			if c.HasHosts() {
-				assert.Contains(t, c.HostPorts(), test.node)
+				assert.Contains(t, c.InterHostPorts(), test.node)
 				// Subtracting the expected metrics port from the sum of the two yields the other metrics port.
-				assert.NotContains(t, c.HostPorts(),
+				assert.NotContains(t, c.InterHostPorts(),
 					topology.PrometheusPort+topology.PrometheusTLSPort-test.node,
 					"only one of the two metrics ports may be published")
 			}

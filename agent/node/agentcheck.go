@@ -14,8 +14,8 @@ import (
 // last response sent to each load balancer, so that countUninformed can tell whether all of them know the
 // node's state.
 type agentCheckHandler struct {
-	// current returns the node's readiness at the time of the call.
-	current func() readiness
+	// currentReadiness returns the node's readiness at the time of the call.
+	currentReadiness func() readiness
 
 	mu sync.Mutex
 	// balancers maps the IP address of each load balancer to the last response that it was sent.
@@ -38,7 +38,7 @@ const maxBalancers = 256
 
 // newAgentCheckHandler returns a handler that responds with the result of current.
 func newAgentCheckHandler(current func() readiness) *agentCheckHandler {
-	return &agentCheckHandler{current: current, balancers: map[string]lastResponse{}}
+	return &agentCheckHandler{currentReadiness: current, balancers: map[string]lastResponse{}}
 }
 
 // haproxyStates maps each state to its agent check response. The first word controls whether the node gets
@@ -61,7 +61,7 @@ func (h *agentCheckHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	defer conn.Close()
 
-	current := h.current()
+	current := h.currentReadiness()
 	line := haproxyStates[current.State]
 	if current.Reason != "" {
 		line += " #" + current.Reason
@@ -103,10 +103,10 @@ func (h *agentCheckHandler) countUninformed(state readinessState, now time.Time)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	count := 0
-	for sender, last := range h.balancers {
+	for address, last := range h.balancers {
 		switch {
 		case now.Sub(last.sentAt) > balancerTimeout:
-			delete(h.balancers, sender)
+			delete(h.balancers, address)
 		case last.state != state:
 			count++
 		}

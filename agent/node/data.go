@@ -129,7 +129,7 @@ func (d nodeData) discardFirstBoot() (string, error) {
 	if err := os.RemoveAll(destination); err != nil {
 		return "", err
 	}
-	if err := os.RemoveAll(destination + flagsSuffix); err != nil {
+	if err := os.RemoveAll(destination + featureFlagsFileSuffix); err != nil {
 		return "", err
 	}
 
@@ -153,7 +153,7 @@ func (d nodeData) removeEmptyFlagsFile(series topology.Series) (bool, error) {
 	if d.initialized() && series.CanMoveToKhepri() {
 		return false, nil
 	}
-	file := d.directory() + flagsSuffix
+	file := d.directory() + featureFlagsFileSuffix
 	info, err := os.Stat(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -170,13 +170,14 @@ func (d nodeData) removeEmptyFlagsFile(series topology.Series) (bool, error) {
 	return true, nil
 }
 
-// flagsSuffix is appended to the path of the data directory to get the path of the feature flags file.
-const flagsSuffix = "-feature_flags"
+// featureFlagsFileSuffix is appended to the path of the data directory to get the path of the feature flags
+// file.
+const featureFlagsFileSuffix = "-feature_flags"
 
 // moveTo moves the data directory and the feature flags file, and deletes the identity file. It reports
 // whether there was anything to move.
 func (d nodeData) moveTo(destination string) (moved bool, err error) {
-	for _, suffix := range []string{"", flagsSuffix} {
+	for _, suffix := range []string{"", featureFlagsFileSuffix} {
 		err := os.Rename(d.directory()+suffix, destination+suffix)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue

@@ -75,7 +75,7 @@ func TestDataIsSetAsideWithItsFeatureFlags(t *testing.T) {
 
 func TestFailedFirstBootIsDiscarded(t *testing.T) {
 	d := emptyVolume(t)
-	flags := d.directory() + flagsSuffix
+	flags := d.directory() + featureFlagsFileSuffix
 	destination, err := d.discardFirstBoot()
 	require.NoError(t, err)
 	assert.Empty(t, destination, "there is nothing to move")
@@ -147,7 +147,7 @@ func TestResetIsDetected(t *testing.T) {
 func TestOnlyAnEmptyFileOfFlagsIsDropped(t *testing.T) {
 	d := emptyVolume(t)
 	writeData(t, d)
-	flags := d.directory() + flagsSuffix
+	flags := d.directory() + featureFlagsFileSuffix
 	for _, content := range []string{"", "[quorum_queue].\n"} {
 		require.NoError(t, os.WriteFile(flags, []byte(content), 0o600))
 		removed, err := d.removeEmptyFlagsFile(series43)
@@ -167,7 +167,7 @@ func TestFlagsFileIsKeptIfItSelectsTheMetadataStore(t *testing.T) {
 	// removesEmptyFile creates an empty feature flags file, and reports whether it is removed on RabbitMQ
 	// 4.minor.
 	removesEmptyFile := func(minor int) bool {
-		require.NoError(t, os.WriteFile(d.directory()+flagsSuffix, nil, 0o600))
+		require.NoError(t, os.WriteFile(d.directory()+featureFlagsFileSuffix, nil, 0o600))
 		removed, err := d.removeEmptyFlagsFile(topology.Series{Major: 4, Minor: minor})
 		require.NoError(t, err)
 		return removed

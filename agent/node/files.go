@@ -62,14 +62,14 @@ func PrepareFiles() error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // The reconcile job has no definitions.
 		return err
 	}
-	return prepareCertificate(owner)
+	return installCertificates(owner)
 }
 
-// prepareCertificate installs a node's certificates in the volume that the node shares with its join job,
+// installCertificates installs a node's certificates in the volume that the node shares with its join job,
 // if the stack uses TLS. The join job is the container that makes the node a member of the cluster. The
 // certificates are uploaded to the job rather than to the node, because the job's container can be replaced
 // while the node keeps running.
-func prepareCertificate(owner account) error {
+func installCertificates(owner account) error {
 	// The reconcile job gets certificates but has no shared volume, so the directory has to be created.
 	if _, err := os.Stat(topology.UploadedInterNodePath); err == nil {
 		if err := os.MkdirAll(topology.TLSPath, 0o700); err != nil {

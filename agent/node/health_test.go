@@ -51,7 +51,8 @@ func TestReadinessFollowsThePulses(t *testing.T) {
 	awaitState(stateReady, `{"tickSeconds":60,"members":3,"present":2,"draining":false,"lost":[]}`)
 	assert.False(t, a.status().Node.QueuesStopped)
 	awaitState(stateDown, `{"tickSeconds":60,"members":3,"present":3,"draining":false,"lost":["quorum_queues"]}`)
-	assert.True(t, a.status().Node.QueuesStopped, "the status for other agents must also report that the queues have stopped")
+	assert.True(t, a.status().Node.QueuesStopped,
+		"the status for other agents must also report that the queues have stopped")
 }
 
 func TestStoppingNodeWaitsForLoadBalancers(t *testing.T) {
@@ -68,7 +69,7 @@ func TestStoppingNodeWaitsForLoadBalancers(t *testing.T) {
 		_, _ = io.ReadAll(conn) // The handler records the check before it closes the connection.
 	}
 	sendCheck()
-	a.store.set(peer.Stopping, "")
+	a.store.setPhase(peer.Stopping, "")
 	waitEnded := make(chan struct{})
 	go func() {
 		a.awaitLoadBalancers(t.Context())

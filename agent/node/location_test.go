@@ -35,5 +35,6 @@ func TestCheckDataLocation(t *testing.T) {
 	assert.Equal(t, missing, checkDataLocation(volume, data), "another disk is mounted")
 	write(data, topology.TokenFile, "current")
 	require.NoError(t, checkDataLocation(volume, data))
-	require.ErrorContains(t, checkDataLocation(noVolume, volume), "was moved", "the volume records a host directory, but only the volume is mounted")
+	require.ErrorContains(t, checkDataLocation(noVolume, volume), "was moved",
+		"the volume records a host directory, but only the volume is mounted")
 }

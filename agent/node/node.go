@@ -95,7 +95,7 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 	}
 	a.tools = rabbitmq.LocalTools{Start: a.reaper.Start, Wait: a.reaper.Wait}
 	a.rabbit = rabbitmq.ForAgent(cookie, a.tools, nil)
-	a.store.set(peer.Preparing, "")
+	a.store.setPhase(peer.Preparing, "")
 	a.agentCheck = newAgentCheckHandler(a.readiness)
 	return a
 }
@@ -148,7 +148,7 @@ func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 			return errNotUp
 		}
 		return nil
-	case backup := <-a.pauseRequests(ctx):
+	case backup := <-a.listenForPauseRequest(ctx):
 		a.log.Info("stopping for a backup")
 		a.stop(ctx)
 		holdPause(backup, pauseTimeout, stop)
@@ -212,12 +212,12 @@ func (a *Agent) awaitCertificate(ctx context.Context) bool {
 	for {
 		missing := firstMissingFile(topology.TLSPath, topology.RabbitMQConfPath, topology.InterNodeOptionsPath)
 		if missing == "" {
-			a.store.set(peer.Preparing, "")
+			a.store.setPhase(peer.Preparing, "")
 			return true
 		}
 		reason := fmt.Sprintf("%s is waiting for its join job to install the certificates: %s is missing",
 			a.desired.Self, missing)
-		a.store.set(peer.Preparing, reason)
+		a.store.setPhase(peer.Preparing, reason)
 		if err := wait.Sleep(ctx, pollInterval); err != nil {
 			return false
 		}
@@ -229,7 +229,7 @@ func (a *Agent) awaitCertificate(ctx context.Context) bool {
 func (a *Agent) loop(desired func() plan.Desired) *reconcile.Loop {
 	return &reconcile.Loop{
 		Observer: observe.New(a.rabbit, statusReader{a}, a.desired.Names()),
-		Actor:    &reconcile.Executor{RabbitMQ: a.rabbit, Tools: a.tools, Host: a},
+		Actor:    &reconcile.Executor{RabbitMQ: a.rabbit, Tools: a.tools, LocalNode: a},
 		Desired:  desired,
 		Log:      a.log,
 	}
@@ -299,7 +299,7 @@ func (a *Agent) startServer(startupScript string) error {
 		return err
 	}
 	a.server = server
-	a.store.set(peer.Running, "")
+	a.store.setPhase(peer.Running, "")
 	go func() {
 		a.exitErr = a.reaper.Wait(server)
 		close(a.exited)
@@ -334,8 +334,8 @@ func (a *Agent) setDataAside(reason string) error {
 	return nil
 }
 
-// peerTimeout returns how long a stopping node waits for other nodes.
-func (a *Agent) peerTimeout() time.Duration {
+// currentPeerWaitTimeout returns how long a stopping node waits for other nodes.
+func (a *Agent) currentPeerWaitTimeout() time.Duration {
 	if a.peerBooting.Load() {
 		return bootingPeerWaitTimeout
 	}
@@ -347,11 +347,11 @@ func (a *Agent) stop(ctx context.Context) {
 	if a.server == nil {
 		return
 	}
-	a.store.set(peer.Stopping, "")
-	start := time.Now()
+	a.store.setPhase(peer.Stopping, "")
+	requestedAt := time.Now()
 	if stopAllAnnounced() || a.allStopping(ctx) {
 		a.log.Info(errAllStopping.Error())
-		a.stopServer(ctx, start)
+		a.stopServer(ctx, requestedAt)
 		return
 	}
 	// The other nodes may be asked to stop slightly later than this node. Keep checking for that, and skip the
@@ -366,13 +366,13 @@ func (a *Agent) stop(ctx context.Context) {
 			}
 		}
 	}()
-	err := a.drainAndStop(drainCtx, start)
+	err := a.drainAndStop(drainCtx, requestedAt)
 	if errors.Is(context.Cause(drainCtx), errAllStopping) {
 		a.log.Info(errAllStopping.Error())
 	} else if err != nil {
 		a.log.Warn("stopping anyway", "error", err)
 	}
-	a.stopServer(ctx, start)
+	a.stopServer(ctx, requestedAt)
 }
 
 // errAllStopping is the reason for interrupting a drain when every other node is stopping too.
@@ -388,7 +388,7 @@ func (a *Agent) drainAndStop(ctx context.Context, start time.Time) error {
 		d := a.desired
 		d.Scope = plan.ScopeStop
 		d.HasBooted = a.hasBooted.Load()
-		d.DeadlinePassed = time.Since(start) > a.peerTimeout()
+		d.DeadlinePassed = time.Since(start) > a.currentPeerWaitTimeout()
 		return d
 	}
 	if _, err := a.loop(desired).Run(ctx, plan.StopNode); err != nil {

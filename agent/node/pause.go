@@ -19,9 +19,9 @@ import (
 // network connection or its output is blocked.
 const pauseTimeout = 2 * time.Minute
 
-// pauseRequests starts listening on the pause socket. The returned channel receives the connection of the
-// first backup that requests a pause. If listening fails, the channel never receives anything.
-func (a *Agent) pauseRequests(ctx context.Context) <-chan net.Conn {
+// listenForPauseRequest starts listening on the pause socket. The returned channel receives the connection
+// of the first backup that requests a pause. If listening fails, the channel never receives anything.
+func (a *Agent) listenForPauseRequest(ctx context.Context) <-chan net.Conn {
 	requests := make(chan net.Conn, 1)
 	_ = os.Remove(topology.PauseSocketPath) // The socket may be left over from the previous run.
 	listener, err := new(net.ListenConfig).Listen(ctx, "unix", topology.PauseSocketPath)

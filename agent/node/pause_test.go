@@ -23,7 +23,7 @@ func TestPauseEndsAutomatically(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			// The pipe stands for the connection between the agent and the backup.
-			agent, backup := net.Pipe()
+			agentConn, backup := net.Pipe()
 			began := time.Now()
 			stop := make(chan struct{})
 			go func() {
@@ -35,7 +35,7 @@ func TestPauseEndsAutomatically(t *testing.T) {
 				}
 				test.afterKeepalives(backup, stop)
 			}()
-			holdPause(agent, pauseTimeout, stop)
+			holdPause(agentConn, pauseTimeout, stop)
 			assert.Equal(t, time.Hour+test.wantDelay, time.Since(began), name)
 		})
 	}

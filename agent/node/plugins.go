@@ -12,8 +12,8 @@ import (
 // plugins.
 const pluginsVariable = "RABBITMQ_PLUGINS_DIR"
 
-// shippedPlugins matches the directory in which Debian's package installs RabbitMQ's own plugins.
-const shippedPlugins = "/usr/lib/rabbitmq/lib/rabbitmq_server-*/plugins"
+// shippedPluginsGlob matches the directory in which Debian's package installs RabbitMQ's own plugins.
+const shippedPluginsGlob = "/usr/lib/rabbitmq/lib/rabbitmq_server-*/plugins"
 
 // pluginsEnvironment returns the environment variables that RabbitMQ needs to find third-party plugins, or
 // nil if it needs none. They are needed with Debian's package, which by default only finds the plugins that
@@ -23,7 +23,7 @@ func pluginsEnvironment(root string) []string {
 		return nil
 	}
 	custom := filepath.Join(root, topology.PluginDirs[0])
-	shipped, err := filepath.Glob(filepath.Join(root, shippedPlugins))
+	shipped, err := filepath.Glob(filepath.Join(root, shippedPluginsGlob))
 	if err != nil || len(shipped) == 0 {
 		return nil
 	}

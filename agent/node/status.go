@@ -36,8 +36,8 @@ type statusStore struct {
 	metrics []prometheus.Metric
 }
 
-// set updates the phase and its reason.
-func (s *statusStore) set(phase peer.Phase, reason string) {
+// setPhase updates the phase and its reason.
+func (s *statusStore) setPhase(phase peer.Phase, reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.status.Phase != phase {
@@ -105,12 +105,12 @@ func (a *Agent) status() peer.Status {
 type statusReader struct{ *Agent }
 
 // Status returns the status of the agent on a host.
-func (l statusReader) Status(ctx context.Context, host string) (peer.Status, error) {
-	if host != l.desired.Self.Host() {
-		return l.peers.Status(ctx, host)
+func (r statusReader) Status(ctx context.Context, host string) (peer.Status, error) {
+	if host != r.desired.Self.Host() {
+		return r.peers.Status(ctx, host)
 	}
-	status := l.status()
-	status.Node.HasData = l.data.exists()
+	status := r.status()
+	status.Node.HasData = r.data.exists()
 	return status, nil
 }
 

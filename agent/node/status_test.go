@@ -44,7 +44,7 @@ func startAgents(t *testing.T, names ...plan.NodeName) (testAgents []*Agent, ser
 
 func TestStatus(t *testing.T) {
 	testAgents, _ := startAgents(t, "rabbit@rabbit1")
-	testAgents[0].store.set(peer.Stopping, "some reason")
+	testAgents[0].store.setPhase(peer.Stopping, "some reason")
 	status, err := testAgents[0].peers.Status(t.Context(), "rabbit1")
 	require.NoError(t, err)
 	assert.Equal(t, peer.Stopping, status.Phase)
@@ -54,7 +54,7 @@ func TestStatus(t *testing.T) {
 
 func TestMetricsIncludePhaseAndTime(t *testing.T) {
 	testAgents, _ := startAgents(t, "rabbit@rabbit1")
-	testAgents[0].store.set(peer.Stopping, "some reason")
+	testAgents[0].store.setPhase(peer.Stopping, "some reason")
 	// warren_ends is a made-up metric, which shows that the agent serves the metrics in its store.
 	expiryDesc := prometheus.NewDesc("warren_ends", "When it ends.", []string{"host"}, nil)
 	testAgents[0].store.setMetrics([]prometheus.Metric{
@@ -82,14 +82,14 @@ func TestTheFirstSeedThatIsUpExportsTheMetricsOfTheCluster(t *testing.T) {
 		return names
 	}
 	for _, a := range testAgents {
-		a.store.set(peer.Running, "")
+		a.store.setPhase(peer.Running, "")
 	}
 	assert.Empty(t, exporters(testAgents), "all nodes are still booting")
 	for _, a := range testAgents {
 		a.hasBooted.Store(true)
 	}
 	assert.Equal(t, []string{"rabbit1"}, exporters(testAgents))
-	testAgents[0].store.set(peer.Stopping, "")
+	testAgents[0].store.setPhase(peer.Stopping, "")
 	assert.Equal(t, []string{"rabbit2"}, exporters(testAgents))
 	servers[1].Close()
 	assert.Equal(t, []string{"rabbit3"}, exporters(testAgents[2:]), "rabbit2 is dead")

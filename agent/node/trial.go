@@ -48,14 +48,14 @@ func (a *Agent) Trial(ctx context.Context, cookie string) error {
 
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
-	var missing []byte
+	var missingPlugins []byte
 	err = wait.Until(ctx, 50*time.Millisecond, "RabbitMQ to boot", func(context.Context) (err error) {
 		select {
 		case <-a.exited:
 			return wait.Abort(errExited)
 		default:
 		}
-		missing, err = os.ReadFile(missingPluginsPath)
+		missingPlugins, err = os.ReadFile(missingPluginsPath)
 		if err != nil {
 			return errors.New("it is still booting")
 		}
@@ -64,9 +64,9 @@ func (a *Agent) Trial(ctx context.Context, cookie string) error {
 	if err != nil {
 		return err
 	}
-	if len(missing) > 0 {
+	if len(missingPlugins) > 0 {
 		return fmt.Errorf("RabbitMQ runs without %s: check warren:plugins, warren:pluginFiles and the image",
-			missing)
+			missingPlugins)
 	}
 
 	self := string(a.desired.Self)

@@ -29,9 +29,9 @@ type RabbitMQ interface {
 	ChangeReplica(ctx context.Context, node string, queue rabbitmq.QueueName, member string, add bool) error
 }
 
-// Host performs the actions that are only possible inside the node's own container. The node's agent
+// LocalNode performs the actions that are only possible inside the node's own container. The node's agent
 // implements it.
-type Host interface {
+type LocalNode interface {
 	// Start starts RabbitMQ.
 	Start(ctx context.Context) error
 	// Stop stops RabbitMQ and its Erlang VM.
@@ -47,8 +47,8 @@ type Executor struct {
 	RabbitMQ RabbitMQ
 	// Tools runs RabbitMQ's command-line tools, such as rabbitmqctl.
 	Tools rabbitmq.Tools
-	// Host starts and stops the local node. It is nil outside a node's container.
-	Host Host
+	// LocalNode starts and stops the local node. It is nil outside a node's container.
+	LocalNode LocalNode
 }
 
 // Do carries out an action. The state must be the one in which the action's preconditions were checked.
@@ -70,18 +70,18 @@ func (e *Executor) do(ctx context.Context, action plan.Action, state plan.State)
 	node := string(action.Node)
 	switch action.Verb {
 	case plan.StartNode, plan.BootstrapCluster, plan.StopNode, plan.SetDataAside:
-		return e.onHost(ctx, action.Verb)
+		return e.onLocalNode(ctx, action.Verb)
 	case plan.RestartNode:
 		// Stopping is enough, because the container is then restarted.
-		return e.run(ctx, rabbitmq.CTL, node, "stop")
+		return e.runTool(ctx, rabbitmq.CTL, node, "stop")
 	case plan.DrainNode:
-		return e.run(ctx, rabbitmq.Upgrade, node, "drain")
+		return e.runTool(ctx, rabbitmq.UpgradeTool, node, "drain")
 	case plan.ReviveNode:
-		return e.run(ctx, rabbitmq.Upgrade, node, "revive")
+		return e.runTool(ctx, rabbitmq.UpgradeTool, node, "revive")
 	case plan.StartApp:
-		return e.run(ctx, rabbitmq.CTL, node, "start_app")
+		return e.runTool(ctx, rabbitmq.CTL, node, "start_app")
 	case plan.StopApp:
-		return e.run(ctx, rabbitmq.CTL, node, "stop_app")
+		return e.runTool(ctx, rabbitmq.CTL, node, "stop_app")
 	case plan.ResetNode:
 		// The final "stop" ends the Erlang VM. Otherwise a reset that is hanging in the VM could take effect
 		// later.
@@ -96,7 +96,7 @@ func (e *Executor) do(ctx context.Context, action plan.Action, state plan.State)
 	}
 	switch action.Verb {
 	case plan.ForgetNode:
-		return e.run(ctx, rabbitmq.CTL, member, "forget_cluster_node", node)
+		return e.runTool(ctx, rabbitmq.CTL, member, "forget_cluster_node", node)
 	case plan.RecordLostReplicas:
 		return e.RabbitMQ.SetLostReplicas(ctx, member, node, queueNames(action.Queues))
 	case plan.AddReplica, plan.RemoveReplica:
@@ -112,22 +112,22 @@ func (e *Executor) do(ctx context.Context, action plan.Action, state plan.State)
 	}
 }
 
-// onHost carries out an action that is only possible inside the node's own container.
-func (e *Executor) onHost(ctx context.Context, verb plan.Verb) error {
-	if e.Host == nil {
+// onLocalNode carries out an action that is only possible inside the node's own container.
+func (e *Executor) onLocalNode(ctx context.Context, verb plan.Verb) error {
+	if e.LocalNode == nil {
 		return fmt.Errorf("the action %s can only run in the node's own container", verb)
 	}
 	switch verb {
 	case plan.StopNode:
-		return e.Host.Stop(ctx)
+		return e.LocalNode.Stop(ctx)
 	case plan.SetDataAside:
-		return e.Host.SetDataAside(ctx)
+		return e.LocalNode.SetDataAside(ctx)
 	default:
-		return e.Host.Start(ctx)
+		return e.LocalNode.Start(ctx)
 	}
 }
 
-func (e *Executor) run(ctx context.Context, tool, node string, args ...string) error {
+func (e *Executor) runTool(ctx context.Context, tool, node string, args ...string) error {
 	_, err := e.Tools.Run(ctx, rabbitmq.Command{Tool: tool, Node: node, Args: args})
 	return err
 }
@@ -136,7 +136,7 @@ func (e *Executor) run(ctx context.Context, tool, node string, args ...string) e
 // be safe to repeat.
 func (e *Executor) runSequence(ctx context.Context, node string, commands ...[]string) error {
 	for _, args := range commands {
-		if err := e.run(ctx, rabbitmq.CTL, node, args...); err != nil {
+		if err := e.runTool(ctx, rabbitmq.CTL, node, args...); err != nil {
 			return err
 		}
 	}

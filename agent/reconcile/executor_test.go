@@ -141,7 +141,7 @@ func TestEveryActionIsOneCall(t *testing.T) {
 		{withVerb(plan.AddReplica, unaddressable), "4.3.6", "eval rabbit@rabbit2 .. rabbit@rabbit1 true"},
 	} {
 		recorder := &callRecorder{}
-		executor := &reconcile.Executor{RabbitMQ: recorder, Tools: recorder, Host: recorder}
+		executor := &reconcile.Executor{RabbitMQ: recorder, Tools: recorder, LocalNode: recorder}
 		require.NoError(t, executor.Do(t.Context(), test.action, twoNodeState(test.version)))
 		assert.Equal(t, []string{test.want}, recorder.calls, test.action.String())
 	}

@@ -138,7 +138,7 @@ func (j *job) checkCertificates(ctx context.Context) error {
 // checking, because a failed import may have been applied in part.
 func (j *job) newAdministratorImporter() func(context.Context) error {
 	self := string(j.desired.Self)
-	started := false
+	importAttempted := false
 	return func(ctx context.Context) error {
 		users, err := os.ReadFile(topology.DefinitionsPath)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -147,16 +147,16 @@ func (j *job) newAdministratorImporter() func(context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !started {
-			done, err := j.rabbit.HasUsers(ctx, self, users)
+		if !importAttempted {
+			hasUsers, err := j.rabbit.HasUsers(ctx, self, users)
 			if err != nil {
 				return err
 			}
-			if done {
+			if hasUsers {
 				return nil
 			}
 		}
-		started = true
+		importAttempted = true
 		return j.rabbit.ImportUsers(ctx, self, users)
 	}
 }

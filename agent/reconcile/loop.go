@@ -65,7 +65,7 @@ type Loop struct {
 	// State is the observed state on which the last decision was based.
 	State plan.State
 
-	// lastLogged is the text that logDecision built for the last decision, from its waits, refusals and
+	// lastLogged is the text that reportDecision built for the last decision, from its waits, refusals and
 	// notices. unchangedSince is the time at which that text last changed.
 	lastLogged     string
 	unchangedSince time.Time
@@ -86,7 +86,7 @@ func (l *Loop) Run(ctx context.Context, finalVerbs ...plan.Verb) (plan.Decision,
 		if err := context.Cause(ctx); err != nil {
 			return plan.Decision{}, err
 		}
-		l.logDecision(decision)
+		l.reportDecision(decision)
 		if decision.Done() || len(decision.Actions) == 0 && len(decision.Waiting) == 0 {
 			return decision, nil
 		}
@@ -221,8 +221,8 @@ func (l *Loop) transfer(ctx context.Context, actions []plan.Action, state plan.S
 	}
 }
 
-// logDecision calls OnDecision, and logs the decision's waits, refusals and notices if they have changed.
-func (l *Loop) logDecision(decision plan.Decision) {
+// reportDecision calls OnDecision, and logs the decision's waits, refusals and notices if they have changed.
+func (l *Loop) reportDecision(decision plan.Decision) {
 	if l.OnDecision != nil {
 		l.OnDecision(decision)
 	}

@@ -22,9 +22,9 @@ import (
 // warren_producer_confirmed_total and warren_consumer_handled_total, and there are two histograms:
 // warren_producer_confirm_seconds and warren_consumer_handle_seconds.
 type Collector struct {
-	producers          *statsCollector[clients.ProducerStats]
-	consumers          *statsCollector[clients.ConsumerStats]
-	confirms, handling prometheus.Histogram
+	producers                     *statsCollector[clients.ProducerStats]
+	consumers                     *statsCollector[clients.ConsumerStats]
+	confirmSeconds, handleSeconds prometheus.Histogram
 }
 
 // buckets are the histogram bounds, in seconds. They cover both normal confirms, which take milliseconds,
@@ -36,11 +36,11 @@ func NewCollector() *Collector {
 	return &Collector{
 		producers: newStatsCollector[clients.ProducerStats]("producer"),
 		consumers: newStatsCollector[clients.ConsumerStats]("consumer"),
-		confirms: prometheus.NewHistogram(prometheus.HistogramOpts{
+		confirmSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "warren_producer_confirm_seconds", Buckets: buckets,
 			Help: "Time from publishing a message to its confirm, including retries.",
 		}),
-		handling: prometheus.NewHistogram(prometheus.HistogramOpts{
+		handleSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "warren_consumer_handle_seconds", Buckets: buckets,
 			Help: "Time spent in the handler, whether it succeeds or fails.",
 		}),
@@ -63,7 +63,7 @@ func (c *Collector) TimeConfirms(context.Context, *clients.Message) (done func(e
 	began := time.Now()
 	return func(err error) {
 		if err == nil {
-			c.confirms.Observe(time.Since(began).Seconds())
+			c.confirmSeconds.Observe(time.Since(began).Seconds())
 		}
 	}
 }
@@ -72,23 +72,23 @@ func (c *Collector) TimeConfirms(context.Context, *clients.Message) (done func(e
 // fails.
 func (c *Collector) TimeHandling(ctx context.Context, _ clients.Delivery) (context.Context, func(error)) {
 	began := time.Now()
-	return ctx, func(error) { c.handling.Observe(time.Since(began).Seconds()) }
+	return ctx, func(error) { c.handleSeconds.Observe(time.Since(began).Seconds()) }
 }
 
 // Describe implements [prometheus.Collector].
 func (c *Collector) Describe(descs chan<- *prometheus.Desc) {
 	c.producers.describe(descs)
 	c.consumers.describe(descs)
-	c.confirms.Describe(descs)
-	c.handling.Describe(descs)
+	c.confirmSeconds.Describe(descs)
+	c.handleSeconds.Describe(descs)
 }
 
 // Collect implements [prometheus.Collector].
 func (c *Collector) Collect(metrics chan<- prometheus.Metric) {
 	c.producers.collect(metrics)
 	c.consumers.collect(metrics)
-	c.confirms.Collect(metrics)
-	c.handling.Collect(metrics)
+	c.confirmSeconds.Collect(metrics)
+	c.handleSeconds.Collect(metrics)
 }
 
 // statsCollector exports each field of the struct S as a metric. The name and the help text come from the

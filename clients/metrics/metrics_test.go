@@ -32,9 +32,9 @@ func scrape(t *testing.T, c *Collector) string {
 func TestCountersAreExportedByName(t *testing.T) {
 	m := NewCollector()
 	// Add two producers with the same name, whose statistics must be summed.
-	for _, negative := range []int64{2, 3} {
+	for _, negativeConfirms := range []int64{2, 3} {
 		m.producers.add("orders", func() clients.ProducerStats {
-			return clients.ProducerStats{NegativeConfirms: negative, InFlight: 1}
+			return clients.ProducerStats{NegativeConfirms: negativeConfirms, InFlight: 1}
 		})
 	}
 	m.consumers.add("a \"b\"\n", func() clients.ConsumerStats { return clients.ConsumerStats{DeadLettered: 7} })
@@ -72,7 +72,7 @@ func TestARealProducerIsExported(t *testing.T) {
 func TestHistogramsCountUpToEachBound(t *testing.T) {
 	m := NewCollector()
 	for _, took := range []time.Duration{time.Millisecond, 2 * time.Millisecond, time.Second, time.Hour} {
-		m.handling.Observe(took.Seconds())
+		m.handleSeconds.Observe(took.Seconds())
 	}
 	text := scrape(t, m)
 	for _, line := range []string{

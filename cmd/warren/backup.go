@@ -35,8 +35,8 @@ type archiveFlags struct {
 	yes, changeKey bool
 }
 
-// register adds the --key flag. Each command adds the other flags that it needs itself.
-func (f *archiveFlags) register(cmd *cobra.Command) {
+// addKeyFlag adds the --key flag. Each command adds the other flags that it needs itself.
+func (f *archiveFlags) addKeyFlag(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.keyPath, "key", "",
 		"`FILE` with the backup's private key, in the format of the age encryption tool "+
 			"(default ~/.warren/backup.key)")
@@ -154,7 +154,7 @@ instead, the command needs a stack, and checks that stack's newest archive.`,
 			})(cmd, args)
 		},
 	}
-	flags.register(cmd)
+	flags.addKeyFlag(cmd)
 	cmd.Flags().StringArrayVar(&flags.recipients, "recipient", nil,
 		"encrypt to this age `PUBLIC-KEY` instead of the key in --key (repeatable)")
 	cmd.Flags().BoolVar(&flags.changeKey, "change-key", false,
@@ -262,7 +262,7 @@ func (o *options) writeBackup(cmd *cobra.Command, c *cluster.Cluster, name strin
 		if err := directory.claim(c.Outputs().Owner); err != nil {
 			return fmt.Errorf("no archive was created: %w", err)
 		}
-		name = directory.newFile(time.Now())
+		name = directory.newArchivePath(time.Now())
 		cmd.PrintErrf("Writing %s.\n", name)
 	}
 	saveOptions := o.archiveOptions(cmd, flags.yes)

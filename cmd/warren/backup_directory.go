@@ -54,8 +54,8 @@ func (d archiveDirectory) claim(owner string) error {
 	return nil
 }
 
-// newFile returns the path for the archive of a backup that starts at the given time.
-func (d archiveDirectory) newFile(now time.Time) string {
+// newArchivePath returns the path for the archive of a backup that starts at the given time.
+func (d archiveDirectory) newArchivePath(now time.Time) string {
 	return filepath.Join(d.path, d.stack+"-"+now.UTC().Format(archiveTimeLayout)+archiveSuffix)
 }
 

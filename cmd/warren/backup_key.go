@@ -17,21 +17,22 @@ import (
 	"warren/operate/backup"
 )
 
-// keyFile returns the path of the key file: the value of --key, or else the default.
-func (f *archiveFlags) keyFile() string {
+// keyFileOrDefault returns the path of the key file: the value of --key, or else the default.
+func (f *archiveFlags) keyFileOrDefault() string {
 	return cmp.Or(f.keyPath, filepath.Join(project.Home(), "backup.key"))
 }
 
 // identities returns the private keys in the key file.
 func (f *archiveFlags) identities() ([]age.Identity, error) {
-	file, err := os.Open(f.keyFile())
+	file, err := os.Open(f.keyFileOrDefault())
 	if err != nil {
 		return nil, fmt.Errorf("%w: use --key to name the file that contains the archive's key", err)
 	}
 	defer file.Close()
 	identities, err := age.ParseIdentities(file)
 	if err != nil { // The error is not shown, because it may quote a key.
-		return nil, fmt.Errorf("%s is not an age key file: its lines must begin with AGE-SECRET-KEY-1", f.keyFile())
+		return nil,
+			fmt.Errorf("%s is not an age key file: its lines must begin with AGE-SECRET-KEY-1", f.keyFileOrDefault())
 	}
 	return identities, nil
 }
@@ -82,12 +83,12 @@ func (f *archiveFlags) backupKey(out io.Writer, current backup.Key, archive stri
 			"--key to name the key of that archive, or add --change-key", archive)
 	}
 	if len(key) == 0 {
-		key, err = createKey(f.keyFile())
+		key, err = createKey(f.keyFileOrDefault())
 		if err != nil {
 			return nil, err
 		}
 		fmt.Fprintf(out, "Created the key %s. Store it separately from the cluster and the archives: no "+
-			"archive can be read without it, and later backups do not need it.\n", f.keyFile())
+			"archive can be read without it, and later backups do not need it.\n", f.keyFileOrDefault())
 	}
 	fmt.Fprintf(out, "The archive is encrypted to the stack's backup key, %s.\n", key)
 	return key, nil

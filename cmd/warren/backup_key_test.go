@@ -60,7 +60,7 @@ func TestAStackKeepsItsBackupKey(t *testing.T) {
 	require.NoError(t, err)
 	assert.Len(t, key, 2)
 	assert.Contains(t, key, stackKey.String())
-	assert.FileExists(t, flags.keyFile())
+	assert.FileExists(t, flags.keyFileOrDefault())
 	assert.NoFileExists(t, "moved")
 }
 

@@ -58,7 +58,7 @@ immediately.`,
 	}
 	flags := cmd.Flags()
 	c.endpoints.register(flags)
-	flags.StringVar(&c.queue, "queue", cmp.Or(initialQueue(), topology.DefaultQueue),
+	flags.StringVar(&c.queue, "queue", cmp.Or(sampleQueueName(), topology.DefaultQueue),
 		"`NAME` of the queue to consume from")
 	flags.IntVar(&c.count, "count", 0, "exit after handling `N` messages (default: no limit)")
 	flags.IntVar(&c.prefetch, "prefetch", 32, "maximum number of unacknowledged messages")
@@ -76,7 +76,7 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	if err != nil {
 		return err
 	}
-	config, err := tlsConfig(outputs)
+	clientTLS, err := tlsConfig(outputs)
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 		clients.WithPrefetch(c.prefetch), clients.WithConcurrency(c.concurrency),
 		clients.WithDeduplication(c.dedupSize),
 		clients.WithConnectionName("warren consume"), clients.WithLogger(connectionLogger(errOut)),
-		clients.WithTLSConfig(config))
+		clients.WithTLSConfig(clientTLS))
 	if err != nil {
 		return err
 	}

@@ -32,12 +32,12 @@ The dashboard has no login, so anyone who can reach the --listen address can see
 		Args: cobra.NoArgs,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			ctx := cmd.Context()
-			client, err := prometheus.NewClient(c.Outputs())
+			prometheusClient, err := prometheus.NewClient(c.Outputs())
 			if err != nil {
 				return err
 			}
-			page := dashboard.Server{
-				Stack: monitoring.FromOutputs(c.Outputs()), Source: client,
+			server := dashboard.Server{
+				Stack: monitoring.FromOutputs(c.Outputs()), Source: prometheusClient,
 				Observe: func(ctx context.Context) (dashboard.Picture, error) {
 					status, err := doctor.Observe(ctx, c)
 					return dashboard.NewPicture(status), err
@@ -48,7 +48,7 @@ The dashboard has no login, so anyone who can reach the --listen address can see
 				return fmt.Errorf("--listen: %w", err)
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "The dashboard of stack %s is at http://%s\n", c.Stack(), listener.Addr())
-			return httpserver.Serve(ctx, listener, page.Handler())
+			return httpserver.Serve(ctx, listener, server.Handler())
 		}),
 	}
 	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:8900", "`ADDRESS` to serve the dashboard on")

@@ -162,10 +162,10 @@ func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cob
 
 		broker := messages.OnCluster(c)
 		defer broker.Close()
-		report := progress.To(cmd.ErrOrStderr())
+		progressReporter := progress.To(cmd.ErrOrStderr())
 		var queues []deadletters.Queue
 		for _, queueName := range queueNames {
-			queues = append(queues, deadletters.Queue{Broker: broker, Name: queueName, Progress: report})
+			queues = append(queues, deadletters.Queue{Broker: broker, Name: queueName, Progress: progressReporter})
 		}
 		return run(cmd, queues, selection)
 	})
@@ -364,28 +364,31 @@ func (o *options) showDeadLetters(
 }
 
 func printDeadLetter(out io.Writer, m messages.Message) {
-	line := func(format string, args ...any) { fmt.Fprintln(out, terminal.Escape(fmt.Sprintf(format, args...))) }
+	printLine := func(format string,
+		args ...any) {
+		fmt.Fprintln(out, terminal.Escape(fmt.Sprintf(format, args...)))
+	}
 	if m.Death == nil {
-		line("Published to this queue, with the routing keys %q", m.RoutingKeys)
+		printLine("Published to this queue, with the routing keys %q", m.RoutingKeys)
 	} else {
-		line("Dead-lettered by %s at %s: %s", m.Death.Queue, m.Death.Time.UTC().Format(time.DateTime+" MST"),
+		printLine("Dead-lettered by %s at %s: %s", m.Death.Queue, m.Death.Time.UTC().Format(time.DateTime+" MST"),
 			m.Death.Reason)
 	}
 	headers, _ := m.Properties["headers"].(map[string]any)
 	for _, name := range slices.Sorted(maps.Keys(m.Properties)) {
 		if name != "headers" {
-			line("  %s: %v", name, m.Properties[name])
+			printLine("  %s: %v", name, m.Properties[name])
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(headers)) {
 		value, _ := json.Marshal(headers[name]) // This cannot fail, because the value was decoded from JSON.
-		line("  %s: %s", name, value)
+		printLine("  %s: %s", name, value)
 	}
-	line("  Body, %s:", english.Plural(len(m.Body), "byte"))
+	printLine("  Body, %s:", english.Plural(len(m.Body), "byte"))
 	for text := range strings.Lines(string(m.Body)) {
-		line("    %s", strings.TrimSuffix(text, "\n"))
+		printLine("    %s", strings.TrimSuffix(text, "\n"))
 	}
-	line("")
+	printLine("")
 }
 
 func (o *options) resendDeadLetters(
@@ -413,7 +416,7 @@ func (o *options) resendDeadLetters(
 	return errors.Join(problems...)
 }
 
-// printMessageCount prints the result of resending or dropping messages, such as "Resent 3 messages."
+// printMessageCount prints the result of resending or dropping messages, such as "Resent 3 messages".
 func (o *options) printMessageCount(
 	cmd *cobra.Command, result messages.Result, verb string, count int,
 ) error {

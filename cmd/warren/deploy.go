@@ -173,10 +173,10 @@ func (o *options) stackCommand(
 		if err != nil {
 			return err
 		}
-		stopNotice := context.AfterFunc(cmd.Context(), func() {
+		cancelInterruptNotice := context.AfterFunc(cmd.Context(), func() {
 			cmd.PrintErrln("\nInterrupted. Ctrl-C and SIGTERM stop Pulumi, but a SIGINT sent only to warren does not.")
 		})
-		defer stopNotice()
+		defer cancelInterruptNotice()
 		return run(cmd, s)
 	}
 	return cmd

@@ -22,7 +22,7 @@ func printDiagnoses(out io.Writer, diagnoses []doctor.Diagnosis) error {
 	}
 	causes, consequences := groupDiagnoses(diagnoses)
 	for _, group := range causes {
-		writeDiagnosis(&text, group)
+		writeDiagnosisGroup(&text, group)
 	}
 	if len(consequences) > 0 {
 		text.WriteString("These should disappear once the problems above are fixed:\n")
@@ -64,9 +64,9 @@ func groupDiagnoses(diagnoses []doctor.Diagnosis) (causes, consequences [][]doct
 	return causes, consequences
 }
 
-// writeDiagnosis writes a group of diagnoses as one entry with three sections: what was observed ("Found"),
-// the shared explanation ("Means"), and the commands that fix the problem ("Fix").
-func writeDiagnosis(text *strings.Builder, group []doctor.Diagnosis) {
+// writeDiagnosisGroup writes a group of diagnoses as one entry with three sections: what was observed
+// ("Found"), the shared explanation ("Means"), and the commands that fix the problem ("Fix").
+func writeDiagnosisGroup(text *strings.Builder, group []doctor.Diagnosis) {
 	var findings, fix []string
 	// omitted counts the diagnoses beyond the limit that have commands which are not shown.
 	omitted := 0

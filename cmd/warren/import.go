@@ -68,7 +68,7 @@ func (f importFlags) read(
 		return nil, nil, errors.New("specify either a file or --from, but not both")
 	}
 	if hasCluster {
-		old, _, err := f.open(cmd)
+		old, _, err := f.readDefinitions(cmd)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -92,16 +92,16 @@ func (o *options) importDefinitions(
 	if err != nil {
 		return err
 	}
-	state, err := live.Read(cmd.Context(), c)
+	liveState, err := live.Read(cmd.Context(), c)
 	if err != nil {
 		return err
 	}
-	target, err := state.Target()
+	target, err := liveState.Target()
 	if err != nil {
 		return err
 	}
 	stackFiles := applicationFiles(c.Outputs())
-	existing, err := readApplication(state, stackFiles)
+	existing, err := readApplication(liveState, stackFiles)
 	if err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ func (o *options) importDefinitions(
 
 	// Parse the new file from disk, so that warnings and errors refer to its line numbers.
 	const needsCorrections = "%s was written, but needs corrections:\n%w"
-	written, err := readApplication(state, append(stackFiles, flags.outputFile))
+	written, err := readApplication(liveState, append(stackFiles, flags.outputFile))
 	if err != nil {
 		return fmt.Errorf(needsCorrections, flags.outputFile, err)
 	}

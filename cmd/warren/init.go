@@ -24,19 +24,21 @@ func newInit(opts *options) *cobra.Command {
 	var yes bool
 	// The flags that fill in choices have their own set, so that the command can tell whether any of them was
 	// given.
-	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	flags.StringArrayVar(&choices.Hosts, "host", nil, "`HOST` to run a node on: USER@MACHINE for SSH, or a "+
-		"Docker engine URL. Append =ADDRESS if clients and other hosts use a different address. Repeat for each "+
-		"host, at least three (default: this machine)")
-	flags.StringVar((*string)(&choices.TLS), "tls", "",
+	choiceFlags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	choiceFlags.StringArrayVar(&choices.Hosts, "host", nil,
+		"`HOST` to run a node on: USER@MACHINE for SSH, or a "+
+			"Docker engine URL. Append =ADDRESS if clients and other hosts use a different address. Repeat for each "+
+			"host, at least three (default: this machine)")
+	choiceFlags.StringVar((*string)(&choices.TLS), "tls", "",
 		"TLS `MODE`: off, optional or required (default: required with --host, otherwise off)")
-	flags.BoolVar(&choices.Monitoring, "monitoring", false,
+	choiceFlags.BoolVar(&choices.Monitoring, "monitoring", false,
 		"deploy Prometheus and Alertmanager with the cluster")
-	flags.StringVar(&choices.Image, "image", topology.OfficialImage, "RabbitMQ container `IMAGE`")
-	flags.StringVar(&choices.HAProxyImage, "haproxy-image", topology.OfficialHAProxyImage,
+	choiceFlags.StringVar(&choices.Image, "image", topology.OfficialImage, "RabbitMQ container `IMAGE`")
+	choiceFlags.StringVar(&choices.HAProxyImage, "haproxy-image", topology.OfficialHAProxyImage,
 		"HAProxy container `IMAGE`")
-	flags.StringVar(&choices.Backend, "backend", "", "`URL` of the Pulumi state backend for a new project "+
-		"(default: PULUMI_BACKEND_URL, or a directory in ~/.warren)")
+	choiceFlags.StringVar(&choices.Backend, "backend", "",
+		"`URL` of the Pulumi state backend for a new project "+
+			"(default: PULUMI_BACKEND_URL, or a directory in ~/.warren)")
 
 	cmd := &cobra.Command{
 		Use:   "init STACK",
@@ -68,7 +70,7 @@ secrets or import a state before the first deployment.`,
 
 			// If the stack file already exists, keep it, and only create the stack in Pulumi below.
 			if slices.Contains(project.Stacks("."), stack) {
-				if anyFlagChanged(flags) {
+				if anyFlagChanged(choiceFlags) {
 					return fmt.Errorf("%s already exists and was not changed: edit the file instead",
 						project.StackFile(stack))
 				}
@@ -77,7 +79,7 @@ secrets or import a state before the first deployment.`,
 					return err
 				}
 				if !yes && terminal.Is(os.Stdin) {
-					if err := promptForChoices(ctx, cmd.InOrStdin(), out, &choices, flags.Changed); err != nil {
+					if err := promptForChoices(ctx, cmd.InOrStdin(), out, &choices, choiceFlags.Changed); err != nil {
 						return err
 					}
 				}
@@ -100,7 +102,7 @@ secrets or import a state before the first deployment.`,
 			return err
 		},
 	}
-	cmd.Flags().AddFlagSet(flags)
+	cmd.Flags().AddFlagSet(choiceFlags)
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "accept the defaults instead of prompting")
 	return cmd
 }
@@ -112,9 +114,9 @@ func anyFlagChanged(flags *pflag.FlagSet) bool {
 	return changed
 }
 
-// initialQueue returns the name of the sample queue that `warren init` writes to app.yaml. It returns ""
+// sampleQueueName returns the name of the sample queue that `warren init` writes to app.yaml. It returns ""
 // outside a project created by `warren init`.
-func initialQueue() string {
+func sampleQueueName() string {
 	if root, err := project.Find("."); err == nil && project.Read(root).IsStandalone() {
 		return "orders"
 	}

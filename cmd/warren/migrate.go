@@ -66,8 +66,8 @@ func parseURLs(flag string, values []string, schemes ...string) (urls []*url.URL
 	return urls, nil
 }
 
-// open reads the old cluster's definitions. It also returns the contents of the --ca file, if any.
-func (f oldClusterFlags) open(cmd *cobra.Command) (old *live.State, ca string, err error) {
+// readDefinitions reads the old cluster's definitions. It also returns the contents of the --ca file, if any.
+func (f oldClusterFlags) readDefinitions(cmd *cobra.Command) (old *live.State, ca string, err error) {
 	urls, err := parseURLs("from", f.managementURLs, "http", "https")
 	if err != nil {
 		return nil, "", err
@@ -113,19 +113,19 @@ func readOldPassword(cmd *cobra.Command, from *url.URL) (string, error) {
 
 // migrateCommand holds the flags of `warren migrate` and its subcommands.
 type migrateCommand struct {
-	// opts contains the global flags.
-	opts *options
-	old  oldClusterFlags
+	// globalOptions contains the global flags.
+	globalOptions *options
+	old           oldClusterFlags
 	// amqpURLs contains the URLs at which the stack's nodes can reach the old cluster (--amqp).
 	amqpURLs []string
 	// follow keeps `warren migrate start` running until nothing is left to move.
 	follow bool
-	// options contains the flags that are passed on to the migration.
-	options migrate.Options
+	// migrationOptions contains the flags that are passed on to the migration.
+	migrationOptions migrate.Options
 }
 
 func newMigrate(opts *options) *cobra.Command {
-	c := &migrateCommand{opts: opts}
+	c := &migrateCommand{globalOptions: opts}
 	command := &cobra.Command{
 		Use:   "migrate (plan | start | status | finish | abort) --from URL",
 		Short: "Migrate another cluster into this stack while messages keep flowing",
@@ -185,11 +185,11 @@ Run the command again after more consumers have moved, or use --follow to keep i
 	flags := cmd.Flags()
 	flags.BoolVar(&c.follow, "follow", false,
 		"keep linking queues as their consumers move, until nothing is left to move")
-	flags.StringArrayVar(&c.options.Move, "move", nil,
+	flags.StringArrayVar(&c.migrationOptions.Move, "move", nil,
 		"link this `QUEUE` as soon as it has no consumers in the old cluster, even if it would not be linked "+
 			"automatically (can be repeated)")
-	flags.BoolVar(&c.options.MoveAll, "move-all", false, "apply --move to every queue")
-	flags.BoolVar(&c.options.AcceptChanges, "accept-changes", false,
+	flags.BoolVar(&c.migrationOptions.MoveAll, "move-all", false, "apply --move to every queue")
+	flags.BoolVar(&c.migrationOptions.AcceptChanges, "accept-changes", false,
 		"start even if the plan lists something that cannot be preserved")
 	return cmd
 }
@@ -221,9 +221,9 @@ cluster still has messages or clients. The old cluster keeps its own definitions
 		Args: cobra.NoArgs,
 		RunE: c.withMigration(c.finish),
 	}
-	cmd.Flags().StringArrayVar(&c.options.Leave, "leave", nil,
+	cmd.Flags().StringArrayVar(&c.migrationOptions.Leave, "leave", nil,
 		"leave the messages of the queue, stream or exchange with this `NAME` in the old cluster (can be repeated)")
-	cmd.Flags().BoolVar(&c.options.Force, "force", false,
+	cmd.Flags().BoolVar(&c.migrationOptions.Force, "force", false,
 		"finish even if the old cluster still has messages or clients, or is unreachable")
 	return cmd
 }
@@ -239,7 +239,7 @@ definitions that "warren migrate start" declared.`,
 		Args: cobra.NoArgs,
 		RunE: c.withMigration(c.abort),
 	}
-	cmd.Flags().BoolVar(&c.options.AcceptChanges, "accept-changes", false,
+	cmd.Flags().BoolVar(&c.migrationOptions.AcceptChanges, "accept-changes", false,
 		"abort even if some messages would be altered or would stay in the stack")
 	return cmd
 }
@@ -248,7 +248,7 @@ definitions that "warren migrate start" declared.`,
 func (c *migrateCommand) withMigration(
 	run func(*cobra.Command, *migrate.Migration) error,
 ) func(*cobra.Command, []string) error {
-	return c.opts.withCluster(func(cmd *cobra.Command, stack *cluster.Cluster, _ []string) error {
+	return c.globalOptions.withCluster(func(cmd *cobra.Command, stack *cluster.Cluster, _ []string) error {
 		m, err := c.connect(cmd, stack)
 		if err != nil {
 			return err
@@ -264,8 +264,8 @@ func (c *migrateCommand) connect(cmd *cobra.Command, stack *cluster.Cluster) (*m
 	if err != nil {
 		return nil, err
 	}
-	old, ca, err := c.old.open(cmd)
-	if err != nil && !c.options.Force {
+	old, ca, err := c.old.readDefinitions(cmd)
+	if err != nil && !c.migrationOptions.Force {
 		return nil, err
 	}
 	if err != nil {
@@ -279,7 +279,7 @@ func (c *migrateCommand) connect(cmd *cobra.Command, stack *cluster.Cluster) (*m
 	}
 	return &migrate.Migration{
 		Old: old, New: state, Stack: stack, AMQP: amqp, CA: ca, Trial: newTrial(cmd, stack),
-		Progress: withTimestamps(progress.To(cmd.ErrOrStderr())), Options: c.options,
+		Progress: withTimestamps(progress.To(cmd.ErrOrStderr())), Options: c.migrationOptions,
 	}, nil
 }
 
@@ -327,7 +327,7 @@ func (c *migrateCommand) plan(cmd *cobra.Command, m *migrate.Migration) error {
 		return err
 	}
 	out := cmd.OutOrStdout()
-	printErr := c.opts.print(out, plan, func() error {
+	printErr := c.globalOptions.print(out, plan, func() error {
 		printMigrationPlan(out, plan)
 		printLines(out, "\nThe following cannot be preserved, so start requires --accept-changes:", plan.Changes)
 		return nil
@@ -344,7 +344,7 @@ func (c *migrateCommand) start(cmd *cobra.Command, m *migrate.Migration) error {
 	}
 	out := cmd.OutOrStdout()
 	started := err == nil
-	printErr := c.opts.print(out, plan, func() error {
+	printErr := c.globalOptions.print(out, plan, func() error {
 		printMigrationPlan(out, plan)
 		if !started {
 			return nil
@@ -368,7 +368,8 @@ func (c *migrateCommand) status(cmd *cobra.Command, m *migrate.Migration) error 
 		return err
 	}
 	out := cmd.OutOrStdout()
-	if err := c.opts.print(out, status, func() error { return printMigrationStatus(out, status) }); err != nil {
+	if err := c.globalOptions.print(out, status,
+		func() error { return printMigrationStatus(out, status) }); err != nil {
 		return err
 	}
 	return status.AlarmError()
@@ -462,7 +463,7 @@ func printMigrationStatus(w io.Writer, status migrate.Status) error {
 }
 
 func printMigrationQueues(w io.Writer, queues []migrate.QueueStatus) error {
-	count := func(usage migrate.QueueUsage) string {
+	formatMessages := func(usage migrate.QueueUsage) string {
 		// A negative count means that the number of messages is unknown.
 		if usage.Messages < 0 {
 			return "?"
@@ -473,8 +474,10 @@ func printMigrationQueues(w io.Writer, queues []migrate.QueueStatus) error {
 	fmt.Fprintln(table, "\t\tMESSAGES\tCONSUMERS\tINCOMING/S\t")
 	fmt.Fprintln(table, "VHOST\tQUEUE\told → new\told → new\told → new\tLINK")
 	for _, q := range queues[:min(len(queues), maxMigrationRows)] {
-		fmt.Fprintf(table, "%.30s\t%.60s\t%s → %s\t%d → %d\t%.0f → %.0f\t%s\n", q.VHost, q.Name, count(q.Old),
-			count(q.New), q.Old.Consumers, q.New.Consumers, q.Old.Incoming, q.New.Incoming, cmp.Or(q.Link, "-"))
+		fmt.Fprintf(table, "%.30s\t%.60s\t%s → %s\t%d → %d\t%.0f → %.0f\t%s\n", q.VHost, q.Name,
+			formatMessages(q.Old),
+			formatMessages(q.New), q.Old.Consumers, q.New.Consumers, q.Old.Incoming, q.New.Incoming,
+			cmp.Or(q.Link, "-"))
 	}
 	if err := table.Flush(); err != nil {
 		return err

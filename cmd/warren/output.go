@@ -79,7 +79,7 @@ func printAddresses(out io.Writer, o topology.Outputs, stack string) error {
 				stackFlag(stack))
 		}
 	}
-	admin := o.Username + ", password: "
+	adminLoginHint := o.Username + ", password: "
 	row("AMQP", o.AMQPURL, "with its password: ", "amqpUrl")
 	for _, address := range o.BalancedAMQPURLs {
 		if address != o.AMQPURL {
@@ -88,19 +88,19 @@ func printAddresses(out io.Writer, o topology.Outputs, stack string) error {
 	}
 	// List the ports of the protocols that plugins add, such as MQTT. They are on the same host as the
 	// management UI.
-	for _, key := range slices.Sorted(maps.Keys(o.LoadBalancer.ProtocolPorts)) {
+	for _, protocol := range slices.Sorted(maps.Keys(o.LoadBalancer.ProtocolPorts)) {
 		if u, err := url.Parse(o.ManagementURL); err == nil {
-			address := net.JoinHostPort(u.Hostname(), strconv.Itoa(o.LoadBalancer.ProtocolPorts[key]))
-			fmt.Fprintf(table, "%s\t%s\tpasswords: `warren output users%s`\n", key, address, stackFlag(stack))
+			address := net.JoinHostPort(u.Hostname(), strconv.Itoa(o.LoadBalancer.ProtocolPorts[protocol]))
+			fmt.Fprintf(table, "%s\t%s\tpasswords: `warren output users%s`\n", protocol, address, stackFlag(stack))
 		}
 	}
-	row("management", o.ManagementURL, admin, "password")
-	row("HAProxy", o.StatsURL, admin, "statsPassword")
+	row("management", o.ManagementURL, adminLoginHint, "password")
+	row("HAProxy", o.StatsURL, adminLoginHint, "statsPassword")
 	// The monitoring services use the same password as HAProxy's statistics page.
 	for _, m := range o.Monitors() {
-		row("Prometheus", m.PrometheusURL, admin, "statsPassword")
-		row("Alertmanager", m.AlertmanagerURL, admin, "statsPassword")
-		row("Grafana", m.GrafanaURL, admin, "statsPassword")
+		row("Prometheus", m.PrometheusURL, adminLoginHint, "statsPassword")
+		row("Alertmanager", m.AlertmanagerURL, adminLoginHint, "statsPassword")
+		row("Grafana", m.GrafanaURL, adminLoginHint, "statsPassword")
 	}
 	if err := table.Flush(); err != nil {
 		return err

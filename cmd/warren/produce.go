@@ -78,7 +78,7 @@ The exit status is 1 if any message was not confirmed.`,
 			if !cmd.Flags().Changed("exchange") && !cmd.Flags().Changed("routing-key") {
 				// Without any destination flag, use the sample queue of `warren init`. Outside such a project, the
 				// queue stays empty, and the defaults of --exchange and --routing-key apply.
-				p.queue = cmp.Or(p.queue, initialQueue())
+				p.queue = cmp.Or(p.queue, sampleQueueName())
 			}
 			return p.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
@@ -113,7 +113,7 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	if err != nil {
 		return err
 	}
-	config, err := tlsConfig(outputs)
+	tlsSettings, err := tlsConfig(outputs)
 	if err != nil {
 		return err
 	}
@@ -144,12 +144,12 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 		clients.WithPublishTimeout(p.timeout), clients.WithPublishHook(collector.TimeConfirms),
 		clients.WithConnectionName("warren produce"), clients.WithLogger(connectionLogger(errOut)),
 		clients.WithAffinity(locate),
-		clients.WithTLSConfig(config))
+		clients.WithTLSConfig(tlsSettings))
 	if err != nil {
 		return err
 	}
 	collector.AddProducer("warren produce", producer)
-	stopLive := p.startLiveStats(out, func() string { return producerProgressLine(producer.Stats()) })
+	stopLiveStats := p.startLiveStats(out, func() string { return producerProgressLine(producer.Stats()) })
 	summary, publishErr := traffic.Produce(ctx, producer, p.count, p.rate, func(n int) clients.Message {
 		return clients.Message{
 			Exchange: p.exchange, RoutingKey: p.routingKey, ContentType: "application/json",
@@ -161,7 +161,7 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.timeout+5*time.Second)
 	defer cancel()
 	closeErr := producer.Close(closeCtx)
-	stopLive()
+	stopLiveStats()
 
 	// The summary is printed even after a failure, because it shows what happened to each message.
 	printErr := p.print(out, summary, func() error { return printProducerSummary(out, summary) })
@@ -251,11 +251,11 @@ func sampleMessage(n, size int) []byte {
 
 	body := marshal()
 	const paddingOverhead = len(`,"padding":""`)
-	missing := size - len(body) - paddingOverhead
-	if missing <= 0 {
+	paddingLength := size - len(body) - paddingOverhead
+	if paddingLength <= 0 {
 		return body
 	}
-	message.Padding = strings.Repeat("x", missing)
+	message.Padding = strings.Repeat("x", paddingLength)
 	return marshal()
 }
 

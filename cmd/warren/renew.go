@@ -27,7 +27,7 @@ const certbotDirectoryVariable = "RENEWED_LINEAGE"
 
 // renewFlags contains the flags of `warren renew`.
 type renewFlags struct {
-	// certificateFile and keyFile are the paths of a new certificate and its private key.
+	// certificateFile and keyFileOrDefault are the paths of a new certificate and its private key.
 	certificateFile, keyFile string
 	// alertAfter is how long after this renewal an alert fires, unless another renewal has succeeded by then.
 	alertAfter time.Duration
@@ -119,7 +119,7 @@ func (f renewFlags) prepare(
 		if err := check(newPair); err != nil {
 			return renewal, err
 		}
-		if err := s.SetOwnCertificate(ctx, newPair); err != nil {
+		if err := s.SetOperatorCertificate(ctx, newPair); err != nil {
 			return renewal, err
 		}
 		cmd.PrintErrf("Stored the certificate in %s. Commit that file, or a deployment from another checkout "+
@@ -129,7 +129,7 @@ func (f renewFlags) prepare(
 	// In the next case, no new certificate was passed. Install the stored one again, because an earlier run
 	// may have stored it without reaching every host.
 	case usesOwnCertificate:
-		stored, err := s.OwnCertificate(ctx)
+		stored, err := s.OperatorCertificate(ctx)
 		if err != nil {
 			return renewal, err
 		}

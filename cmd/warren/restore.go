@@ -80,7 +80,7 @@ else random passwords.`,
 			})
 		},
 	}
-	flags.register(cmd)
+	flags.addKeyFlag(cmd)
 	cmd.Flags().StringArrayVar(&flags.hosts, "host", nil,
 		"replacement `HOST`, written as for warren init; repeat it for each host, in order")
 	cmd.Flags().BoolVar(&flags.lost, "lost", false, "confirm that the cluster in Pulumi's state is lost")
@@ -230,7 +230,7 @@ func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags res
 	for _, name := range flags.queues {
 		ids = append(ids, plan.QueueID{VHost: flags.vhost, Name: name})
 	}
-	declare := func() error {
+	declareMissingQueues := func() error {
 		state, err := live.ReadDefinitions(cmd.Context(), c)
 		if err != nil {
 			return err
@@ -241,7 +241,8 @@ func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags res
 		}
 		return err
 	}
-	report, err := a.RestoreQueues(cmd.Context(), c, ids, flags.image, declare, progress.To(cmd.ErrOrStderr()))
+	report, err := a.RestoreQueues(cmd.Context(), c, ids, flags.image, declareMissingQueues,
+		progress.To(cmd.ErrOrStderr()))
 	if err != nil {
 		return err
 	}
@@ -291,7 +292,7 @@ to those of a new machine, but do not change its name.`,
 			return opts.recoverStack(cmd, args, &flags)
 		},
 	}
-	flags.register(cmd)
+	flags.addKeyFlag(cmd)
 	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
 	return cmd
 }
@@ -346,6 +347,6 @@ func (o *options) recoverStack(cmd *cobra.Command, args []string, flags *archive
 // archiveFlags.recoveryKey may create a new key file and store its path in the flags.
 type recoveryKeyFile struct{ flags *archiveFlags }
 
-func (k recoveryKeyFile) Path() string { return k.flags.keyFile() }
+func (k recoveryKeyFile) Path() string { return k.flags.keyFileOrDefault() }
 
 func (k recoveryKeyFile) Identities() ([]age.Identity, error) { return k.flags.identities() }

@@ -38,15 +38,15 @@ func (o *options) printReport(out io.Writer, r backup.Report) error {
 func printCounts(out io.Writer, counts []backup.Count) error {
 	const maxRows = 50
 	var rows, remarks []string
-	var empty, omitted int
+	var emptyQueues, omittedQueues int
 	for _, c := range counts {
 		uneventful := c.Restored == c.Saved && len(c.Notes)+len(c.Problems) == 0
 		if uneventful && c.Saved == 0 {
-			empty++
+			emptyQueues++
 			continue
 		}
 		if uneventful && len(rows) >= maxRows {
-			omitted++
+			omittedQueues++
 			continue
 		}
 		var targets []string
@@ -74,12 +74,12 @@ func printCounts(out io.Writer, counts []backup.Count) error {
 			return err
 		}
 	}
-	if omitted > 0 {
+	if omittedQueues > 0 {
 		fmt.Fprintf(out, "Restored in full and not listed: %s. Use --json to list all queues.\n",
-			english.Plural(omitted, "queue"))
+			english.Plural(omittedQueues, "queue"))
 	}
-	if empty > 0 {
-		fmt.Fprintf(out, "Saved without messages: %s.\n", english.Plural(empty, "queue"))
+	if emptyQueues > 0 {
+		fmt.Fprintf(out, "Saved without messages: %s.\n", english.Plural(emptyQueues, "queue"))
 	}
 	for _, remark := range remarks {
 		fmt.Fprintln(out, terminal.Escape(remark))

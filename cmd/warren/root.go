@@ -29,25 +29,26 @@ type options struct {
 	json bool
 }
 
-// newCommand builds a subcommand.
-type newCommand = func(*options) *cobra.Command
+// commandConstructor builds a subcommand.
+type commandConstructor = func(*options) *cobra.Command
 
 // commandGroups groups the subcommands by task, in the order in which the help and docs/commands.md list
 // them.
 var commandGroups = []struct {
 	title    string
-	commands []newCommand
+	commands []commandConstructor
 }{
-	{"Deploy a cluster:", []newCommand{newInit, newPreview, newUp, newDown, newOutput, newImages}},
-	{"Inspect a cluster:", []newCommand{newStatus, newDoctor, newLogs, newDashboard, newMonitoring, newCA}},
-	{"Maintain a cluster:", []newCommand{newStop, newStart, newRenew, newTimers}},
-	{"Work with queues and messages:", []newCommand{
+	{"Deploy a cluster:", []commandConstructor{newInit, newPreview, newUp, newDown, newOutput, newImages}},
+	{"Inspect a cluster:",
+		[]commandConstructor{newStatus, newDoctor, newLogs, newDashboard, newMonitoring, newCA}},
+	{"Maintain a cluster:", []commandConstructor{newStop, newStart, newRenew, newTimers}},
+	{"Work with queues and messages:", []commandConstructor{
 		newProduce, newConsume, newDeclare, newDeadLetters, newMoveQueue,
 	}},
-	{"Back up and restore:", []newCommand{newBackup, newRestore, newRecover, newExport}},
-	{"Migrate from another cluster:", []newCommand{newImport, newMigrate}},
-	{"Test fault tolerance:", []newCommand{newVerify, newSoak, newJudge}},
-	{"Other commands:", []newCommand{newPulumi, newEnv, newVersion, newLanguagePlugin}},
+	{"Back up and restore:", []commandConstructor{newBackup, newRestore, newRecover, newExport}},
+	{"Migrate from another cluster:", []commandConstructor{newImport, newMigrate}},
+	{"Test fault tolerance:", []commandConstructor{newVerify, newSoak, newJudge}},
+	{"Other commands:", []commandConstructor{newPulumi, newEnv, newVersion, newLanguagePlugin}},
 }
 
 func init() { cobra.EnableCommandSorting = false }
@@ -92,9 +93,9 @@ and select a stack with --stack if the project has several.`,
 			root.AddCommand(command)
 		}
 	}
-	other := commandGroups[len(commandGroups)-1].title
-	root.SetHelpCommandGroupID(other)
-	root.SetCompletionCommandGroupID(other)
+	otherCommandsGroup := commandGroups[len(commandGroups)-1].title
+	root.SetHelpCommandGroupID(otherCommandsGroup)
+	root.SetCompletionCommandGroupID(otherCommandsGroup)
 
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
 	return root

@@ -20,7 +20,7 @@ import (
 var errUnhealthy = errors.New("the cluster is not healthy")
 
 func newStatus(opts *options) *cobra.Command {
-	var watch, spread, queues bool
+	var watch, measureSpread, listAllQueues bool
 	var interval time.Duration
 	cmd := &cobra.Command{
 		Use:   "status",
@@ -45,7 +45,7 @@ The exit status is 1 if there is a failure. Warnings do not affect it.`,
 		Args: cobra.NoArgs,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			out := cmd.OutOrStdout()
-			format := statusFormat{json: opts.json, allQueues: queues}
+			format := statusFormat{json: opts.json, allQueues: listAllQueues}
 			if watch {
 				return watchStatus(cmd.Context(), out, c, interval, format)
 			}
@@ -56,7 +56,7 @@ The exit status is 1 if there is a failure. Warnings do not affect it.`,
 			if err != nil {
 				return err
 			}
-			if spread {
+			if measureSpread {
 				status.Spread, err = doctor.MeasureSpread(cmd.Context(), c)
 				if err != nil {
 					return err
@@ -74,8 +74,8 @@ The exit status is 1 if there is a failure. Warnings do not affect it.`,
 		}),
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh the status until interrupted")
-	cmd.Flags().BoolVar(&queues, "queues", false, "list all queues")
-	cmd.Flags().BoolVar(&spread, "spread", false,
+	cmd.Flags().BoolVar(&listAllQueues, "queues", false, "list all queues")
+	cmd.Flags().BoolVar(&measureSpread, "spread", false,
 		"open test connections through the load balancer, and show which nodes they reach")
 	cmd.MarkFlagsMutuallyExclusive("watch", "spread")
 	cmd.Flags().DurationVar(&interval, "every", 2*time.Second, "refresh interval for --watch")

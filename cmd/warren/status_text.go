@@ -16,9 +16,9 @@ import (
 
 // These limits keep the status short. They do not apply with --queues.
 const (
-	// fewQueues is the number of queues up to which the status lists every queue. If there are more, it lists
-	// only the queues that have a problem.
-	fewQueues = 10
+	// listAllQueuesUpTo is the number of queues up to which the status lists every queue. If there are more,
+	// it lists only the queues that have a problem.
+	listAllQueuesUpTo = 10
 	// maxListedQueues is the maximum number of rows in the list of queues.
 	maxListedQueues = 20
 	// maxProblemsPerKind is the maximum number of problems of one kind that are printed.
@@ -164,7 +164,7 @@ func (t *statusTable) writeQueues(queues []plan.Queue, problems []doctor.Problem
 		if !failing[queue.QueueID] {
 			healthy[queue.Type]++
 		}
-		if all || len(queues) <= fewQueues || hasProblem[queue.QueueID] {
+		if all || len(queues) <= listAllQueuesUpTo || hasProblem[queue.QueueID] {
 			listed = append(listed, queue)
 		}
 	}
@@ -172,14 +172,14 @@ func (t *statusTable) writeQueues(queues []plan.Queue, problems []doctor.Problem
 	slices.Sort(types)
 	t.row()
 	t.row("QUEUES", "COUNT", "HEALTHY", "MESSAGES", "CONSUMERS")
-	for _, kind := range types {
-		total := fmt.Sprint(messages[kind])
-		if uncounted[kind] == count[kind] {
+	for _, queueType := range types {
+		total := fmt.Sprint(messages[queueType])
+		if uncounted[queueType] == count[queueType] {
 			total = "-"
-		} else if uncounted[kind] > 0 {
+		} else if uncounted[queueType] > 0 {
 			total += " or more"
 		}
-		t.row(kind, count[kind], healthy[kind], total, formatCount(consumers[kind]))
+		t.row(queueType, count[queueType], healthy[queueType], total, formatCount(consumers[queueType]))
 	}
 	t.writeQueueList(listed, all)
 }

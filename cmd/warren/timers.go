@@ -25,7 +25,7 @@ import (
 // timerFlags contains the flags of `warren timers`.
 type timerFlags struct {
 	// unitDirectory is where the systemd units are written, and backupDirectory is where the scheduled backups
-	// go. keyFile is the path of the backup key.
+	// go. keyFileOrDefault is the path of the backup key.
 	unitDirectory, backupDirectory, keyFile string
 	// keep is the number of backup archives to keep.
 	keep int
@@ -126,7 +126,7 @@ var inheritedVariables = []string{
 // timerEnvironment captures the user, project and environment of this process, for use in the units. It
 // also returns the names of the variables that the services need, but that contain secrets and so must not
 // be written to a unit.
-func timerEnvironment(stack string) (e timers.Environment, secrets []string, err error) {
+func timerEnvironment(stack string) (e timers.Environment, secretNames []string, err error) {
 	e = timers.Environment{Stack: stack, Variables: map[string]string{}}
 	e.Project, err = project.Find(".")
 	if err != nil {
@@ -150,17 +150,17 @@ func timerEnvironment(stack string) (e timers.Environment, secrets []string, err
 		address, err := url.Parse(value)
 		hasPassword := err == nil && address.Redacted() != address.String()
 		if hasPassword {
-			secrets = append(secrets, name)
+			secretNames = append(secretNames, name)
 		} else if value != "" {
 			e.Variables[name] = value
 		}
 	}
 	for _, name := range []string{"PULUMI_CONFIG_PASSPHRASE", "PULUMI_ACCESS_TOKEN", "AWS_SECRET_ACCESS_KEY"} {
 		if os.Getenv(name) != "" {
-			secrets = append(secrets, name)
+			secretNames = append(secretNames, name)
 		}
 	}
-	return e, secrets, nil
+	return e, secretNames, nil
 }
 
 func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags timerFlags) error {
@@ -168,7 +168,7 @@ func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags time
 	if err != nil {
 		return err
 	}
-	environment, secrets, err := timerEnvironment(o.stack)
+	environment, secretNames, err := timerEnvironment(o.stack)
 	if err != nil {
 		return err
 	}
@@ -198,9 +198,9 @@ func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags time
 	if c.Outputs().Monitoring == nil {
 		cmd.PrintErrln("The stack has no monitoring, so nobody is alerted if a task fails. Set warren:monitoring.")
 	}
-	if len(secrets) > 0 {
+	if len(secretNames) > 0 {
 		cmd.PrintErrf("The units do not contain %s. Write the secrets that the tasks need into %s, readable only "+
-			"by root.\n", strings.Join(secrets, ", "), timers.SecretsFile(o.stack))
+			"by root.\n", strings.Join(secretNames, ", "), timers.SecretsFile(o.stack))
 	}
 	if len(c.Outputs().Hosts) > 0 && os.Getenv("SSH_AUTH_SOCK") != "" {
 		cmd.PrintErrln("The services cannot use your SSH agent. They need a key without a passphrase to reach " +

@@ -34,8 +34,8 @@ var errVerificationFailed = errors.New("verification failed")
 // verifyFlags contains the flags of `warren verify`. `warren soak` shares some of them.
 type verifyFlags struct {
 	*options
-	// faults contains the names given with --fault.
-	faults []string
+	// faultNames contains the names given with --fault.
+	faultNames []string
 	// list prints the faults and workloads instead of running anything.
 	list bool
 	// duration is the duration of each fault. With --random or --overlap, it is the duration of the whole
@@ -57,15 +57,15 @@ type verifyFlags struct {
 	size int
 	// reportDir is the directory to write the report to.
 	reportDir string
-	// overlap is the maximum number of nodes that overlapping faults may impair at a time, or -1 for no
+	// maxImpairedNodes is the maximum number of nodes that overlapping faults may impair at a time, or -1 for no
 	// overlapping faults.
-	overlap int
+	maxImpairedNodes int
 	// shrink repeats parts of a failed --overlap run, to find the fewest faults that cause the failure.
 	shrink bool
 	// workload is the name of the client workload.
 	workload string
-	// queues is the number of queues in the many-queues workload, or 0 for the default.
-	queues int
+	// queueCount is the number of queues in the many-queues workload, or 0 for the default.
+	queueCount int
 	remoteFlags
 }
 
@@ -98,7 +98,7 @@ command heals the cluster before it exits.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return v.run(cmd.Context(), cmd.OutOrStdout()) },
 	}
 	flags := cmd.Flags()
-	flags.StringArrayVar(&v.faults, "fault", nil, "inject only the fault with this `NAME` (can be repeated)")
+	flags.StringArrayVar(&v.faultNames, "fault", nil, "inject only the fault with this `NAME` (can be repeated)")
 	flags.BoolVar(&v.storage, "storage", false,
 		"inject disk faults instead of the standard ones (kills all nodes twice: first to move their data to "+
 			"simulated faulty disks, and afterwards to move it back)")
@@ -112,8 +112,9 @@ command heals the cluster before it exits.`,
 		"inject `N` random faults in a single scenario, instead of one scenario per fault")
 	flags.Uint64Var(&v.seed, "seed", 0, "random seed that makes --random, --overlap and --storage "+
 		"reproducible (default: a new seed, which is printed)")
-	flags.IntVar(&v.overlap, "overlap", -1, "inject random overlapping faults that impair at most `N` nodes "+
-		"at a time; runs for 2 minutes unless you set --duration; -1 means no overlapping faults")
+	flags.IntVar(&v.maxImpairedNodes, "overlap", -1,
+		"inject random overlapping faults that impair at most `N` nodes "+
+			"at a time; runs for 2 minutes unless you set --duration; -1 means no overlapping faults")
 	v.addTrafficFlags(cmd, traffic.DefaultWorkload().Name)
 	v.addRemoteFlags(cmd)
 	registerCompletion(cmd, "fault", completeFaults)
@@ -134,10 +135,10 @@ func (v *verifyFlags) addTrafficFlags(cmd *cobra.Command, defaultWorkload string
 			"node); with many-queues, it must be at least --queues divided by 5")
 	cmd.PreRun = func(*cobra.Command, []string) {
 		if !flags.Changed("rate") {
-			v.rate = max(v.rate, traffic.MinRate(v.queues))
+			v.rate = max(v.rate, traffic.MinRate(v.queueCount))
 		}
 	}
-	flags.IntVar(&v.queues, "queues", 0, fmt.Sprintf(
+	flags.IntVar(&v.queueCount, "queues", 0, fmt.Sprintf(
 		"number of queues in the many-queues workload, which share the rate (default %d)", traffic.DefaultQueues))
 	flags.IntVar(&v.size, "size", 256, "message size in bytes")
 	flags.StringVar(&v.reportDir, "report", "report", "`DIRECTORY` to write the report to")
@@ -151,7 +152,8 @@ func (v *verifyFlags) selectWorkload() (traffic.Workload, error) {
 		return traffic.Workload{}, fmt.Errorf(
 			"--rate %g: must be greater than 0 and at most 10000 messages per second", v.rate)
 	}
-	if err := errors.Join(checkNotNegative("size", v.size), checkNotNegative("queues", v.queues)); err != nil {
+	if err := errors.Join(checkNotNegative("size", v.size),
+		checkNotNegative("queues", v.queueCount)); err != nil {
 		return traffic.Workload{}, err
 	}
 
@@ -159,7 +161,7 @@ func (v *verifyFlags) selectWorkload() (traffic.Workload, error) {
 	if err != nil {
 		return workload, err
 	}
-	queues := cmp.Or(v.queues, workload.Queue.Count)
+	queues := cmp.Or(v.queueCount, workload.Queue.Count)
 	if queues == 0 {
 		return workload, nil
 	}
@@ -192,9 +194,9 @@ func (v *verifyFlags) defaultFaults() []fault.Fault {
 
 func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 	faults := v.defaultFaults()
-	if len(v.faults) > 0 {
+	if len(v.faultNames) > 0 {
 		var err error
-		faults, err = scenario.Select(fault.All(), v.faults)
+		faults, err = scenario.Select(fault.All(), v.faultNames)
 		if err != nil {
 			return err
 		}
@@ -205,7 +207,7 @@ func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 	switch {
 	case err != nil:
 		return err
-	case v.shrink && v.overlap < 0:
+	case v.shrink && v.maxImpairedNodes < 0:
 		return errors.New("--shrink requires --overlap, because it reduces a failing plan of overlapping faults")
 	case v.list:
 		return v.printFaults(out, faults)
@@ -221,7 +223,7 @@ func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 	}
 	defer done()
 
-	if len(v.faults) == 0 && !v.storage && len(c.Outputs().Hosts) > 0 {
+	if len(v.faultNames) == 0 && !v.storage && len(c.Outputs().Hosts) > 0 {
 		faults = append(faults, fault.HostFaults()...)
 	}
 	rig := v.newRig(c, workload)
@@ -283,11 +285,11 @@ func (v *verifyFlags) scenarios(
 ) ([]scenario.Scenario, error) {
 	// Faulty disks flip bits at random, so they need a seed too.
 	needsSeed := slices.ContainsFunc(faults, func(f fault.Fault) bool { return f.FaultyDisks })
-	if v.seed == 0 && (v.randomFaultCount > 0 || v.overlap >= 0 || needsSeed) {
+	if v.seed == 0 && (v.randomFaultCount > 0 || v.maxImpairedNodes >= 0 || needsSeed) {
 		v.seed = newSeed()
 	}
-	if v.overlap >= 0 {
-		s, err := scenario.Overlapping(ctx, rig, v.overlap, cmp.Or(v.duration, 2*time.Minute), v.seed)
+	if v.maxImpairedNodes >= 0 {
+		s, err := scenario.Overlapping(ctx, rig, v.maxImpairedNodes, cmp.Or(v.duration, 2*time.Minute), v.seed)
 		return []scenario.Scenario{s}, err
 	}
 	available, unavailableErr := scenario.AvailableFaults(rig.Cluster, faults)
@@ -296,7 +298,7 @@ func (v *verifyFlags) scenarios(
 	switch {
 	case errors.Is(unavailableErr, fault.ErrAvailabilityUnknown):
 		return nil, unavailableErr
-	case unavailableErr != nil && (len(v.faults) > 0 || !slices.ContainsFunc(available, isHarmful)):
+	case unavailableErr != nil && (len(v.faultNames) > 0 || !slices.ContainsFunc(available, isHarmful)):
 		return nil, fmt.Errorf("these faults are not available on this cluster:\n%w", unavailableErr)
 	}
 	if v.randomFaultCount > 0 {
@@ -373,7 +375,7 @@ func (v *verifyFlags) printResult(out io.Writer, run report.Run) error {
 // printFaults implements --list. It omits the workloads if --fault is given.
 func (v *verifyFlags) printFaults(out io.Writer, faults []fault.Fault) error {
 	var workloads []traffic.Workload
-	if len(v.faults) == 0 {
+	if len(v.faultNames) == 0 {
 		workloads = traffic.AllWorkloads()
 	}
 	entries := listEntries(faults, workloads)

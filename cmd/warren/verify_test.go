@@ -117,7 +117,7 @@ func TestRandomScheduleUsesOnlyAvailableFaults(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	// An overlap of -1 is the flag's default, and disables overlapping faults.
-	v := verifyFlags{randomFaultCount: 20, seed: 7, overlap: -1}
+	v := verifyFlags{randomFaultCount: 20, seed: 7, maxImpairedNodes: -1}
 	faults, err := scenario.Select(fault.All(), []string{"leader-killed", "majorities-ring", "minority-paused"})
 	require.NoError(t, err)
 	scenarios, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, faults)
@@ -140,14 +140,14 @@ func TestAFaultAskedForByNameMustBeAvailable(t *testing.T) {
 	})
 	require.NoError(t, err)
 	defer c.Close()
-	v := verifyFlags{faults: []string{"leader-killed", "majorities-ring"}, overlap: -1}
-	faults, err := scenario.Select(fault.All(), v.faults)
+	v := verifyFlags{faultNames: []string{"leader-killed", "majorities-ring"}, maxImpairedNodes: -1}
+	faults, err := scenario.Select(fault.All(), v.faultNames)
 	require.NoError(t, err)
 	_, err = v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, faults)
 	assert.ErrorContains(t, err, "majorities-ring: needs 5 nodes, but the stack has 3")
 
 	// Without --fault, the same faults cause no error, and each gets a scenario.
-	v.faults = nil
+	v.faultNames = nil
 	scenarios, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, faults)
 	require.NoError(t, err)
 	assert.Len(t, scenarios, 2)
@@ -161,7 +161,7 @@ func TestDiskFaultsRequireTheirImage(t *testing.T) {
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
 	for _, alerts := range []bool{false, true} {
-		v := verifyFlags{storage: true, alerts: alerts, overlap: -1}
+		v := verifyFlags{storage: true, alerts: alerts, maxImpairedNodes: -1}
 		_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.defaultFaults())
 		assert.ErrorContains(t, err, "missing image warren/disktools:3", "alerts: %t", alerts)
 	}
@@ -177,7 +177,7 @@ func TestEngineErrorDoesNotSkipFaults(t *testing.T) {
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
-	v := verifyFlags{randomFaultCount: 20, seed: 7, overlap: -1}
+	v := verifyFlags{randomFaultCount: 20, seed: 7, maxImpairedNodes: -1}
 	_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.defaultFaults())
 	assert.ErrorIs(t, err, fault.ErrAvailabilityUnknown)
 }

@@ -103,14 +103,14 @@ func (s *State) DescribeGlobalPrefetchUsers(ctx context.Context) (lines []string
 		return nil, err
 	}
 
-	count := map[string]int{}
+	channelsByUser := map[string]int{}
 	for _, c := range channels {
 		if c.Prefetch > 0 {
-			count[fmt.Sprintf("user %s in vhost %s", c.User, c.VHost)]++
+			channelsByUser[fmt.Sprintf("user %s in vhost %s", c.User, c.VHost)]++
 		}
 	}
-	for _, user := range slices.Sorted(maps.Keys(count)) {
-		lines = append(lines, user+" has "+english.Plural(count[user], "channel"))
+	for _, user := range slices.Sorted(maps.Keys(channelsByUser)) {
+		lines = append(lines, user+" has "+english.Plural(channelsByUser[user], "channel"))
 	}
 	return lines, nil
 }

@@ -216,11 +216,11 @@ func (s *State) Check(ctx context.Context, plan definitions.Plan, options Option
 	if options.Prune {
 		removals := plan.WithVerb(definitions.Remove)
 		if len(removals) > 0 {
-			uses, err := s.findInUse(ctx, removals, idsOf(removals))
+			inUseRefusals, err := s.findInUse(ctx, removals, idsOf(removals))
 			if err != nil {
 				return err
 			}
-			refusals = append(refusals, uses...)
+			refusals = append(refusals, inUseRefusals...)
 		}
 	}
 	return errors.Join(refusals...)
@@ -451,12 +451,12 @@ func (r *applier) passwordHash(change definitions.Change) (hash, algorithm strin
 	existing, _ := r.state.Actual.Find(change.ID)
 	hash = existing.Text(definitions.KeyPasswordHash)
 	algorithm = existing.Text(definitions.KeyHashingAlgorithm)
-	fileHash, hashed := change.Want.PasswordHash()
+	fileHash, hasFileHash := change.Want.PasswordHash()
 	password, hasPassword := r.options.Passwords[change.Name]
 	switch {
 	case change.Verb == definitions.Update && !changesPassword(change):
 		// The password may have been changed outside Warren. Updating other properties must not revert it.
-	case hashed:
+	case hasFileHash:
 		hash = fileHash
 		algorithm = change.Want.Text(definitions.KeyHashingAlgorithm)
 	case hasPassword:
@@ -517,7 +517,7 @@ func (s *State) RestoreQueues(
 	// marked yet.
 	add := func(id definitions.ID) {
 		_, exists := s.Actual.Find(id)
-		if item, known := saved.Find(id); known && !exists && missing[id].Kind == "" {
+		if item, inExport := saved.Find(id); inExport && !exists && missing[id].Kind == "" {
 			missing[id] = item
 			declared = append(declared, id)
 		}

@@ -211,15 +211,15 @@ func TestLargeApplication(t *testing.T) {
 	file := largeDefinitions()
 
 	start := time.Now()
-	count, err := applyFile(t, c, file, live.Options{})
+	countByOutcome, err := applyFile(t, c, file, live.Options{})
 	require.NoError(t, err)
 	_, app := readAndParse(t, c, file)
-	assert.Equal(t, map[live.Outcome]int{live.Created: len(app.Items)}, count)
+	assert.Equal(t, map[live.Outcome]int{live.Created: len(app.Items)}, countByOutcome)
 	t.Logf("%d definitions declared in %.1f s", len(app.Items), time.Since(start).Seconds())
 	start = time.Now()
-	count, err = applyFile(t, c, file, live.Options{})
+	countByOutcome, err = applyFile(t, c, file, live.Options{})
 	require.NoError(t, err)
-	assert.Equal(t, map[live.Outcome]int{live.Present: len(app.Items)}, count,
+	assert.Equal(t, map[live.Outcome]int{live.Present: len(app.Items)}, countByOutcome,
 		"declaring is idempotent")
 	t.Logf("declared a second time in %.1f s", time.Since(start).Seconds())
 
@@ -260,11 +260,11 @@ func testDrift(t *testing.T, c *cluster.Cluster, file string) {
 	assert.Equal(t, definitions.Restore, verbs["user u2"])
 	assert.NotContains(t, verbs, "queue theirs in vhost v0", "the queue was never in the file")
 
-	count, err := applyFile(t, c, file, live.Options{})
+	countByOutcome, err := applyFile(t, c, file, live.Options{})
 	require.NoError(t, err)
 	// Six definitions are skipped: the users u1 and u2, and the limits and the three permissions of the
 	// deleted user u2.
-	assert.Equal(t, 6, count[live.Skipped])
+	assert.Equal(t, 6, countByOutcome[live.Skipped])
 	requireLogin(t, c, "u1", "by hand", "v0") // A manually set password is kept.
 	requireLoginRefused(t, c, "u2", "pass-2", "v0")
 
@@ -276,9 +276,9 @@ func testDrift(t *testing.T, c *cluster.Cluster, file string) {
 
 	// When the stack's password for a user changes, only that user is updated.
 	passwords["u1"] = "rotated"
-	count, err = applyFile(t, c, file, live.Options{})
+	countByOutcome, err = applyFile(t, c, file, live.Options{})
 	require.NoError(t, err)
-	assert.Equal(t, 1, count[live.Updated])
+	assert.Equal(t, 1, countByOutcome[live.Updated])
 	requireLogin(t, c, "u1", "rotated", "v0")
 	requireLoginRefused(t, c, "u1", "pass-1", "v0")
 }
@@ -332,9 +332,9 @@ func testPrune(t *testing.T, c *cluster.Cluster, file string) {
 	_, err = consumerChannel.Consume("q010", "", false, false, false, false, nil)
 	require.NoError(t, err)
 
-	count, err := applyFile(t, c, prunedFile, live.Options{})
+	countByOutcome, err := applyFile(t, c, prunedFile, live.Options{})
 	require.NoError(t, err)
-	assert.Equal(t, 7, count[live.Skipped],
+	assert.Equal(t, 7, countByOutcome[live.Skipped],
 		"without --prune, three queues, their bindings and a topic permission must be skipped")
 
 	_, err = applyFile(t, c, prunedFile, live.Options{Prune: true})
@@ -349,10 +349,10 @@ func testPrune(t *testing.T, c *cluster.Cluster, file string) {
 	require.NoError(t, v1Connection.Close())
 	require.NoError(t, wait.Within(ctx, time.Minute, time.Second, "the statistics",
 		func(ctx context.Context) error {
-			count, err = applyFile(t, c, prunedFile, live.Options{Prune: true})
+			countByOutcome, err = applyFile(t, c, prunedFile, live.Options{Prune: true})
 			return err
 		}))
-	assert.Equal(t, 7, count[live.Removed])
+	assert.Equal(t, 7, countByOutcome[live.Removed])
 	state, _ := readAndParse(t, c, "")
 	_, exists := state.Actual.Find(definitions.ID{Kind: definitions.Queue, VHost: "v0", Name: "theirs"})
 	assert.True(t, exists, "a queue that was never in the file must be kept")

@@ -21,18 +21,18 @@ import (
 //     alternate exchange only if no binding matches, so a binding to an exchange that cannot route the
 //     message yet would keep the message from reaching the alternate exchange.
 func groupInSafeOrder(
-	changes []definitions.Change, item func(definitions.Change) definitions.Item,
+	changes []definitions.Change, itemOf func(definitions.Change) definitions.Item,
 ) [][]definitions.Change {
 	destinations := map[string][]string{} // destination exchanges, by source exchange
 	for _, change := range changes {
-		if from, to := boundExchanges(item(change)); to != "" {
+		if from, to := boundExchanges(itemOf(change)); to != "" {
 			destinations[from] = append(destinations[from], to)
 		}
 	}
 	chainLength := chainLengths(destinations, len(destinations))
 	groups := map[[2]int][]definitions.Change{}
 	for _, change := range changes {
-		i := item(change)
+		i := itemOf(change)
 		// A rank is the position of the item's kind, followed by the item's position within that kind. Changes
 		// with the same rank form a group.
 		rank := [2]int{slices.Index(definitions.Kinds, i.Kind)}

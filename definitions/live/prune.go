@@ -202,7 +202,7 @@ func (s *State) usesOfVHost(
 		reasons = append(reasons, "is protected from deletion until you run `"+
 			terminal.ShellJoin("rabbitmqctl", "disable_vhost_deletion_protection", id.Name)+"`")
 	}
-	exclusive, queues, err := s.countQueues(ctx, id, removing)
+	exclusive, remainingQueueCount, err := s.countQueues(ctx, id, removing)
 	if err != nil {
 		return nil, err
 	}
@@ -222,7 +222,7 @@ func (s *State) usesOfVHost(
 		case definitions.Permission:
 			continue
 		case definitions.Queue:
-			undeclaredCount = queues
+			undeclaredCount = remainingQueueCount
 		}
 		if undeclaredCount > 0 {
 			reasons = append(reasons,

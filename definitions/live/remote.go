@@ -36,7 +36,7 @@ func (r Remote) Read(ctx context.Context) (*State, error) {
 		return nil, errors.New("the user name " + r.Username +
 			" is reserved for migrations: specify a different user in --from")
 	}
-	c := remote{outputs: topology.Outputs{Username: r.Username}}
+	c := remoteCluster{outputs: topology.Outputs{Username: r.Username}}
 	urlByHost := map[string]*url.URL{}
 	for _, u := range r.URLs {
 		urlByHost[u.Host] = u
@@ -83,15 +83,15 @@ func (r Remote) Read(ctx context.Context) (*State, error) {
 // dialTimeout is the timeout for connecting to a remote cluster.
 const dialTimeout = 10 * time.Second
 
-// remote implements [Cluster] for a [Remote]. It treats each URL as a node.
-type remote struct {
+// remoteCluster implements [Cluster] for a [Remote]. It treats each URL as a node.
+type remoteCluster struct {
 	outputs topology.Outputs
 	client  *rabbitmq.Client
 }
 
-func (r remote) Outputs() topology.Outputs  { return r.outputs }
-func (r remote) RabbitMQ() *rabbitmq.Client { return r.client }
+func (r remoteCluster) Outputs() topology.Outputs  { return r.outputs }
+func (r remoteCluster) RabbitMQ() *rabbitmq.Client { return r.client }
 
-func (remote) DialAMQP(context.Context, string, amqp.Table) (*amqp.Connection, error) {
+func (remoteCluster) DialAMQP(context.Context, string, amqp.Table) (*amqp.Connection, error) {
 	return nil, errors.ErrUnsupported
 }

@@ -85,11 +85,11 @@ func itemPath(item definitions.Item) string {
 	case definitions.Queue:
 		return pathOf("queues", item.VHost, item.Name)
 	case definitions.Binding: // All bindings with the same source and destination share one path.
-		kind := "q"
+		destinationKind := "q"
 		if item.Text("destination_type") == "exchange" {
-			kind = "e"
+			destinationKind = "e"
 		}
-		return pathOf("bindings", item.VHost, "e", item.Text("source"), kind, item.Text("destination"))
+		return pathOf("bindings", item.VHost, "e", item.Text("source"), destinationKind, item.Text("destination"))
 	}
 	panic("live: no path for a " + string(item.Kind))
 }

@@ -99,8 +99,8 @@ func TestFallbackGivesEachNewUserAPassword(t *testing.T) {
 // queue would drop the messages over the limit. The policy is therefore declared twice, first without the
 // limit.
 func TestClassicQueueGetsOverflowSettingBeforeLimit(t *testing.T) {
-	policy := func(definitions string) definitions.Item {
-		return parse(t, `policies: [{name: p, pattern: '.*', definition: `+definitions+`}]`).Items[0]
+	policy := func(policyDefinition string) definitions.Item {
+		return parse(t, `policies: [{name: p, pattern: '.*', definition: `+policyDefinition+`}]`).Items[0]
 	}
 	withLimitAndOverflow := policy("{max-length: 9, overflow: reject-publish, message-ttl: 1}")
 	// The second argument is the existing policy, and the third says whether there are classic queues.

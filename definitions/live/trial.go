@@ -144,15 +144,15 @@ func dependencies(item definitions.Item) []definitions.ID {
 	}
 	// RabbitMQ checks that a shovel has access to the local virtual hosts in its URIs.
 	value := definitions.Canonical(item.Properties["value"])
-	for _, match := range localVHostURI.FindAllStringSubmatch(value, -1) {
+	for _, match := range localVHostURIPattern.FindAllStringSubmatch(value, -1) {
 		name, _ := url.PathUnescape(match[1]) // The name is empty if it is invalid.
 		ids = append(ids, definitions.ID{Kind: definitions.VHost, Name: name})
 	}
 	return ids
 }
 
-// localVHostURI matches a JSON-encoded AMQP URI without a host, and captures its virtual host.
-var localVHostURI = regexp.MustCompile(`"amqp://(?:[^"/]*@)?/([^"?]+)`)
+// localVHostURIPattern matches a JSON-encoded AMQP URI without a host, and captures its virtual host.
+var localVHostURIPattern = regexp.MustCompile(`"amqp://(?:[^"/]*@)?/([^"?]+)`)
 
 // rejectedItems returns a problem for each item whose probe was rejected, unless one of the item's
 // dependencies was rejected too. answers[i] is the reason why probes[i] was rejected, or "" if it was

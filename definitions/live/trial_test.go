@@ -29,10 +29,10 @@ parameters: [{component: federation-upstream, name: u, value: {uri: 'amqp://u:${
 	// The first two items are the virtual hosts. They are not passed as items to validate, so a virtual host
 	// is only sent if another item depends on it.
 	probes := probesFor(app.Items[2:], []*definitions.Application{app})
-	var paths, answers []string
+	var paths, rejections []string
 	for _, p := range probes {
 		paths = append(paths, p.Path)
-		answers = append(answers, map[string]string{
+		rejections = append(rejections, map[string]string{
 			"exchanges/v/e": "unknown\n type", "queues/v/a": "invalid arg for queue 'a'",
 			"bindings/v/e/e/q/warren-trial": "no exchange",
 		}[p.Path])
@@ -42,7 +42,7 @@ parameters: [{component: federation-upstream, name: u, value: {uri: 'amqp://u:${
 		"vhosts/v", "exchanges/v/e", "parameters/federation-upstream/%2F/u", "queues/v/a", "queues/v/warren-trial",
 		"bindings/v/e/e/q/warren-trial",
 	}, paths)
-	assert.EqualError(t, rejectedItems(probes, answers), `the application has 3 mistakes; nothing was changed:
+	assert.EqualError(t, rejectedItems(probes, rejections), `the application has 3 mistakes; nothing was changed:
   app.yaml:3: exchange e in vhost v is rejected by RabbitMQ: unknown type (it needs rabbitmq_random_exchange in `+
 		`warren:plugins)
   app.yaml:5: queue a in vhost v is rejected by RabbitMQ: invalid arg for queue 'a'

@@ -26,12 +26,12 @@ func TestTutorialsSetupRuns(t *testing.T) {
 	})
 	c := livetest.Connect(t, stack.MustUp())
 	require.Equal(t, []string{"examples/application/tutorial.yaml"}, c.Outputs().Application)
-	file, err := os.ReadFile("../../examples/application/tutorial.yaml")
+	content, err := os.ReadFile("../../examples/application/tutorial.yaml")
 	require.NoError(t, err)
-	count, err := applyFile(t, c, string(file), live.Options{})
+	countByOutcome, err := applyFile(t, c, string(content), live.Options{})
 	require.NoError(t, err)
 	// The three definitions are the queue, the exchange and the binding.
-	assert.Equal(t, map[live.Outcome]int{live.Present: 3}, count,
+	assert.Equal(t, map[live.Outcome]int{live.Present: 3}, countByOutcome,
 		"the deployment should have declared all definitions")
 
 	// These three calls repeat the requests of the tutorial's setup script.
@@ -49,5 +49,5 @@ func TestTutorialsSetupRuns(t *testing.T) {
 			Source: "ha_exchange", Destination: "ha_queue", DestinationType: "queue", RoutingKey: "ha_route",
 		})
 	})
-	assert.Empty(t, planFor(t, c, string(file)).Changes)
+	assert.Empty(t, planFor(t, c, string(content)).Changes)
 }

@@ -25,8 +25,8 @@ import (
 	"strings"
 )
 
-// module is the path of Warren's module.
-var module = strings.TrimSuffix(reflect.TypeFor[Binary]().PkgPath(), "/infra/agentbinary")
+// modulePath is the path of Warren's module.
+var modulePath = strings.TrimSuffix(reflect.TypeFor[Binary]().PkgPath(), "/infra/agentbinary")
 
 // embedded contains the binaries of a release, named "<name>-<architecture>". It is nil in any other build.
 var embedded fs.FS
@@ -154,7 +154,7 @@ type builder struct {
 func builderFor(machine string) builder {
 	b := builder{env: []string{"CGO_ENABLED=0", "GOOS=linux", "GOARCH=" + architectures[machine]}}
 	_, file, _, _ := runtime.Caller(0)
-	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Path == module && filepath.IsAbs(file) {
+	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Path == modulePath && filepath.IsAbs(file) {
 		b.dir = filepath.Dir(file)
 	}
 	return b
@@ -177,7 +177,7 @@ func (b builder) run(ctx context.Context, args ...string) ([]byte, error) {
 // build builds one of the module's programs. The go command skips the work if the output is already up to
 // date.
 func (b builder) build(ctx context.Context, program string, flags ...string) error {
-	args := append(append([]string{"build", "-trimpath", "-buildvcs=false"}, flags...), module+"/"+program)
+	args := append(append([]string{"build", "-trimpath", "-buildvcs=false"}, flags...), modulePath+"/"+program)
 	if _, err := b.run(ctx, args...); err != nil {
 		return fmt.Errorf("building %s: %w", path.Base(program), err)
 	}
@@ -230,10 +230,10 @@ func fileChecksum(file string) (string, error) {
 // are removed from the Go and Erlang files, and line breaks from the Go files. It returns the path of a
 // file for the -overlay flag of `go build`, which substitutes the copies for the originals.
 func (b builder) overlay(ctx context.Context, dir string) (string, error) {
-	listTemplate := `{{if and .Module (eq .Module.Path "` + module + `")}}` +
+	listTemplate := `{{if and .Module (eq .Module.Path "` + modulePath + `")}}` +
 		`{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}` +
 		`{{range .EmbedFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}`
-	files, err := b.run(ctx, "list", "-deps", "-f", listTemplate, module+"/"+agentPackage)
+	files, err := b.run(ctx, "list", "-deps", "-f", listTemplate, modulePath+"/"+agentPackage)
 	if err != nil {
 		return "", err
 	}
@@ -275,21 +275,21 @@ var erlangComments = regexp.MustCompile(`(?m)^[ \t]*(%.*)?\n`)
 func minify(source []byte) []byte {
 	var s scanner.Scanner
 	s.Init(token.NewFileSet().AddFile("", -1, len(source)), source, nil, scanner.ScanComments)
-	var line []byte
+	var minified []byte
 	for {
 		_, kind, text := s.Scan()
 		switch {
 		case kind == token.EOF:
-			return line
+			return minified
 		case kind == token.COMMENT && strings.HasPrefix(text, "//go:"):
-			line = fmt.Appendf(line, "\n%s\n", text)
+			minified = fmt.Appendf(minified, "\n%s\n", text)
 		case kind == token.COMMENT:
 		case kind == token.STRING && text[0] == '`':
-			line = strconv.AppendQuote(line, text[1:len(text)-1])
+			minified = strconv.AppendQuote(minified, text[1:len(text)-1])
 		case kind.IsLiteral():
-			line = append(line, text+" "...)
+			minified = append(minified, text+" "...)
 		default:
-			line = append(line, kind.String()+" "...)
+			minified = append(minified, kind.String()+" "...)
 		}
 	}
 }

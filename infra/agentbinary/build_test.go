@@ -33,9 +33,10 @@ func TestTheHashOnlyChangesWithTheAgentsBehavior(t *testing.T) {
 	hashWith := func(library string) string {
 		dir := t.TempDir()
 		require.NoError(t, os.CopyFS(dir, fstest.MapFS{
-			"go.mod":        {Data: []byte("module " + module + "\n\ngo 1.26\n")},
-			"agent/main.go": {Data: []byte("package main\nimport `" + module + "/text`\nfunc main() { text.Say() }")},
-			"text/text.go":  {Data: []byte("package text\n" + library)},
+			"go.mod": {Data: []byte("module " + modulePath + "\n\ngo 1.26\n")},
+			"agent/main.go": {Data: []byte("package main\nimport `" + modulePath +
+				"/text`\nfunc main() { text.Say() }")},
+			"text/text.go": {Data: []byte("package text\n" + library)},
 		}))
 		b := builderFor("x86_64")
 		file := filepath.Join(dir, "built")

@@ -238,7 +238,7 @@ func (d *deployment) declareApplication(
 	ctx *pulumi.Context, predecessor pulumi.Resource,
 ) (*pulumi.Stash, error) {
 	name := d.name("application")
-	count := english.Plural(len(d.changes), "change")
+	changeCount := english.Plural(len(d.changes), "change")
 	apply, err := ctx.RegisterResourceHook("declare-"+name, func(*pulumi.ResourceHookArgs) error {
 		if err := d.applyApplication(d.waitCtx); err != nil {
 			return d.fail(ctx, d.cluster, err)
@@ -254,7 +254,7 @@ func (d *deployment) declareApplication(
 	if len(d.changes) == 0 {
 		option = pulumi.IgnoreChanges([]string{"input"})
 	}
-	summary := pulumi.String(count + " at " + time.Now().Format(time.RFC3339))
+	summary := pulumi.String(changeCount + " at " + time.Now().Format(time.RFC3339))
 	stash, err := pulumi.NewStash(ctx, name, &pulumi.StashArgs{Input: summary}, option, pulumi.Parent(d.cluster),
 		after(created(predecessor)))
 	if err != nil {
@@ -262,7 +262,8 @@ func (d *deployment) declareApplication(
 	}
 	if len(d.changes) > 0 {
 		stash.URN().ApplyT(func(pulumi.URN) (bool, error) {
-			return true, ctx.Log.Info(count+":\n"+strings.Join(d.changes, "\n"), &pulumi.LogArgs{Resource: stash})
+			return true,
+				ctx.Log.Info(changeCount+":\n"+strings.Join(d.changes, "\n"), &pulumi.LogArgs{Resource: stash})
 		})
 	}
 	return stash, nil

@@ -139,7 +139,7 @@ permissions: [{user: orders, vhost: shop, configure: a, write: a, read: a}]`)
 
 	// Invalid values of warren:userPasswords are reported without revealing the password.
 	for name, test := range map[string]struct {
-		text      string
+		text string
 		// encrypted lists the settings that are stored as Pulumi secrets.
 		encrypted []string
 		want      string

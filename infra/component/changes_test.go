@@ -56,11 +56,11 @@ func TestContainersReplacedByAChange(t *testing.T) {
 			"reconcile rabbit2 rabbit2-join"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			old := declare(t, &enginetest.Fake{}, tc.before).OfType(pulumitest.Container)
-			changed := declare(t, &enginetest.Fake{}, tc.after).OfType(pulumitest.Container)
+			containersBefore := declare(t, &enginetest.Fake{}, tc.before).OfType(pulumitest.Container)
+			containersAfter := declare(t, &enginetest.Fake{}, tc.after).OfType(pulumitest.Container)
 			var replaced []string
-			for _, name := range slices.Sorted(maps.Keys(old)) {
-				if !reflect.DeepEqual(comparedInputs(old[name]), comparedInputs(changed[name])) {
+			for _, name := range slices.Sorted(maps.Keys(containersBefore)) {
+				if !reflect.DeepEqual(comparedInputs(containersBefore[name]), comparedInputs(containersAfter[name])) {
 					replaced = append(replaced, name)
 				}
 			}

@@ -69,8 +69,8 @@ func NewCluster(
 	ctx *pulumi.Context, name string, args *ClusterArgs, opts ...pulumi.ResourceOption,
 ) (*Cluster, error) {
 	d := &deployment{
-		component: name, opts: opts,
-		connect: engine.ConnectAll, agent: agentbinary.Get, testImage: tempnode.SelfTest,
+		componentName: name, opts: opts,
+		connect: engine.ConnectAll, getAgentBinary: agentbinary.Get, testImage: tempnode.SelfTest,
 	}
 	if args != nil {
 		d.args = *args
@@ -143,7 +143,7 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 	formed := created(c.ReconcileJob)
 	if !hasUnreachableHost {
 		formed = reconcileHost.await(ctx, c.ReconcileJob, goal{
-			container: d.Topology.ReconcileJobName(), job: true,
+			container: d.Topology.ReconcileJobName(), isJob: true,
 			failure: "The cluster's members do not match the stack's nodes.",
 		})
 	}
@@ -223,14 +223,14 @@ var SecretOutputs = []string{
 	"amqpUrl", "balancedAmqpUrls", "amqpUrls", "internalAmqpUrl", "password", "statsPassword", "users",
 }
 
-// export sets the cluster's outputs and records them in the state, where the warren command and the next
-// deployment read them. The outputs depend only on the arguments, so they describe the stack even if the
+// exportOutputs sets the cluster's outputs and records them in the state, where the warren command and the
+// next deployment read them. The outputs depend only on the arguments, so they describe the stack even if the
 // deployment fails halfway.
 //
 // If nodes or hosts are being removed, or nodes are moving, the outputs are only recorded once the
 // reconcile job has succeeded. The job may still refuse the change, and in that case the old outputs remain
 // correct.
-func (d *deployment) export(ctx *pulumi.Context) error {
+func (d *deployment) exportOutputs(ctx *pulumi.Context) error {
 	c := d.cluster
 	out := d.outputs
 	user := firstUser(d.Topology, d.app)

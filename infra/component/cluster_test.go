@@ -354,11 +354,11 @@ func servingEngine() *enginetest.Fake {
 
 // enginesFor returns a client of the fake engine for each host of a cluster.
 func enginesFor(cluster *topology.Cluster, docker *enginetest.Fake) engine.Group {
-	var hosts engine.Group
+	var engines engine.Group
 	for _, name := range cluster.HostNames() {
-		hosts = append(hosts, docker.ClientFor(name))
+		engines = append(engines, docker.ClientFor(name))
 	}
-	return hosts
+	return engines
 }
 
 // declare declares a cluster on a fake engine, with the resource names that Warren's own program uses.
@@ -378,7 +378,7 @@ func declareWithState(
 ) *pulumitest.Recorder {
 	t.Helper()
 	d := &deployment{
-		component: cluster.Stack, args: ClusterArgs{PlainNames: true}, agent: getTestAgent,
+		componentName: cluster.Stack, args: ClusterArgs{PlainNames: true}, getAgentBinary: getTestAgent,
 		Topology: cluster, Engines: engines, Live: live, Owner: "0123",
 		Secrets: topology.Secrets{AdminPassword: "s3cret-a", StatsPassword: "s3cret-s", ErlangCookie: "s3cretc"},
 	}

@@ -69,10 +69,10 @@ func (h *dockerHost) containerLabels(role, generation string, extra labels) dock
 }
 
 // attachToNetwork attaches a container to the stack's network under the given host name.
-func attachToNetwork(network pulumi.StringInput, host string) docker.ContainerNetworksAdvancedArray {
+func attachToNetwork(network pulumi.StringInput, alias string) docker.ContainerNetworksAdvancedArray {
 	return docker.ContainerNetworksAdvancedArray{docker.ContainerNetworksAdvancedArgs{
 		Name:    network,
-		Aliases: pulumi.ToStringArray([]string{host}),
+		Aliases: pulumi.ToStringArray([]string{alias}),
 	}}
 }
 
@@ -117,12 +117,12 @@ func scriptFile(path, content string) docker.ContainerUploadArgs {
 // agentFile returns the upload of the agent binary for this host.
 func (h *dockerHost) agentFile() docker.ContainerUploadArgs {
 	agent := h.Agents[h.host]
-	return sourceFile(topology.AgentPath, "0555", agent.Source, agent.Hash)
+	return uploadFromLocalFile(topology.AgentPath, "0555", agent.Source, agent.Hash)
 }
 
-// sourceFile returns an upload that the provider reads from a local file, which keeps the contents out of
-// Pulumi's state.
-func sourceFile(path, permissions, source, hash string) docker.ContainerUploadArgs {
+// uploadFromLocalFile returns an upload that the provider reads from a local file, which keeps the contents
+// out of Pulumi's state.
+func uploadFromLocalFile(path, permissions, source, hash string) docker.ContainerUploadArgs {
 	return docker.ContainerUploadArgs{
 		File:        pulumi.String(path),
 		Permissions: pulumi.String(permissions),
@@ -137,7 +137,7 @@ func pluginFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
 	var files docker.ContainerUploadArray
 	for _, f := range cluster.PluginFiles {
 		for _, dir := range topology.PluginDirs {
-			files = append(files, sourceFile(dir+"/"+filepath.Base(f.Path), "0444", f.Path, f.Hash))
+			files = append(files, uploadFromLocalFile(dir+"/"+filepath.Base(f.Path), "0444", f.Path, f.Hash))
 		}
 	}
 	return files

@@ -36,7 +36,7 @@ func (h *dockerHost) newContainer(
 	ctx *pulumi.Context, name string, args *docker.ContainerArgs, beforeCreation func() error,
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
-	start, err := ctx.RegisterResourceHook("start-"+name, func(hook *pulumi.ResourceHookArgs) error {
+	startHook, err := ctx.RegisterResourceHook("start-"+name, func(hook *pulumi.ResourceHookArgs) error {
 		return h.engine.Start(ctx.Context(), string(hook.ID))
 	}, nil)
 	if err != nil {
@@ -44,7 +44,7 @@ func (h *dockerHost) newContainer(
 	}
 	return h.newStoppedContainer(ctx, name, args, beforeCreation,
 		append(slices.Clip(opts), pulumi.ResourceHooks(&pulumi.ResourceHookBinding{
-			AfterCreate: []*pulumi.ResourceHook{start},
+			AfterCreate: []*pulumi.ResourceHook{startHook},
 		}))...)
 }
 
@@ -157,7 +157,7 @@ var commentLines = regexp.MustCompile(`(?m)^[ \t]*([#%].*)?\n`)
 
 // formatDigests returns a space-separated list with a "name=digest" entry for each value, and for each file
 // in the value "uploads". The digests are HMACs, so the values cannot be guessed without the key.
-func formatDigests(values map[string]any, key string) (string, error) {
+func formatDigests(values map[string]any, hmacKey string) (string, error) {
 	uploads, _ := values["uploads"].([]docker.ContainerUpload)
 	delete(values, "uploads")
 	for _, upload := range uploads {
@@ -172,7 +172,7 @@ func formatDigests(values map[string]any, key string) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("computing the digest of %s: %w", name, err)
 		}
-		mac := hmac.New(sha256.New, []byte(key))
+		mac := hmac.New(sha256.New, []byte(hmacKey))
 		mac.Write(unsetField.ReplaceAll(text, []byte("$2")))
 		digests = append(digests, fmt.Sprintf("%s=%x", name, mac.Sum(nil)[:6]))
 	}
@@ -194,7 +194,7 @@ func (h *dockerHost) await(ctx *pulumi.Context, c *docker.Container, g goal) pul
 	}
 	return c.ID().ApplyT(func(pulumi.ID) ([]pulumi.Resource, error) {
 		show := func(text string) { _ = ctx.Log.Info(text, &pulumi.LogArgs{Resource: c, Ephemeral: true}) }
-		if g.rerun != nil && g.rerun() {
+		if g.needsRerun != nil && g.needsRerun() {
 			// The error is ignored, because awaitGoal reports a job that does not start.
 			_ = h.engine.Start(h.waitCtx, g.container)
 		}

@@ -26,18 +26,18 @@ import (
 
 // deployment holds the state of one call of NewCluster. Each step of run fills in more fields.
 type deployment struct {
-	// component is the name of the Pulumi component, and cluster is the component itself.
-	component string
-	cluster   *Cluster
+	// componentName is the name of the Pulumi component, and cluster is the component itself.
+	componentName string
+	cluster       *Cluster
 	// args and opts are the arguments and resource options that were passed to NewCluster.
 	args ClusterArgs
 	opts []pulumi.ResourceOption
 	// connect connects to the Docker engines, agent provides the agent binary, and testImage runs the
 	// self-test of the RabbitMQ image. They are engine.ConnectAll, agentbinary.Get and tempnode.SelfTest,
 	// except in tests.
-	connect   func(cluster *topology.Cluster, setting func(name string) string) (engine.Group, error)
-	agent     func(ctx context.Context, dir, machine string) (agentbinary.Binary, error)
-	testImage preflight.ImageTester
+	connect        func(cluster *topology.Cluster, setting func(name string) string) (engine.Group, error)
+	getAgentBinary func(ctx context.Context, dir, machine string) (agentbinary.Binary, error)
+	testImage      preflight.ImageTester
 
 	// Topology describes the cluster, and app contains the application's definitions. Both are parsed from the
 	// arguments.
@@ -124,7 +124,7 @@ func (d *deployment) run(ctx *pulumi.Context) (*Cluster, error) {
 	if err := d.declare(ctx); err != nil {
 		return nil, err
 	}
-	if err := d.export(ctx); err != nil {
+	if err := d.exportOutputs(ctx); err != nil {
 		return nil, err
 	}
 	return d.cluster, nil
@@ -150,7 +150,7 @@ func (d *deployment) register(ctx *pulumi.Context) (err error) {
 	}
 	d.cluster = &Cluster{}
 	d.waitCtx, d.cancelWaits = context.WithCancel(ctx.Context())
-	return ctx.RegisterComponentResource(topology.ClusterType, d.component, d.cluster,
+	return ctx.RegisterComponentResource(topology.ClusterType, d.componentName, d.cluster,
 		append(slices.Clip(d.opts), d.protectIdentity)...)
 }
 
@@ -159,12 +159,12 @@ func (d *deployment) name(part string) string {
 	if d.args.PlainNames {
 		return part
 	}
-	return d.component + "-" + part
+	return d.componentName + "-" + part
 }
 
 // readArgs validates the arguments and reads the files that they refer to.
 func (d *deployment) readArgs(ctx *pulumi.Context) (err error) {
-	d.args.Name = cmp.Or(d.args.Name, fmt.Sprintf("%s-%s-%s", ctx.Project(), ctx.Stack(), d.component))
+	d.args.Name = cmp.Or(d.args.Name, fmt.Sprintf("%s-%s-%s", ctx.Project(), ctx.Stack(), d.componentName))
 	d.Topology, err = d.args.resolve(time.Now())
 	if err != nil {
 		return err
@@ -250,16 +250,17 @@ func showProgress(ctx *pulumi.Context) progress.Func {
 	}
 }
 
-// runChecks runs the preflight checks of the machines and the self-test of the image concurrently. It logs
-// a warning for each check that could not run, and for each feature that does not work with the image.
-func (d *deployment) runChecks(ctx *pulumi.Context) error {
+// runPreflightChecks runs the preflight checks of the machines and the self-test of the image concurrently.
+// It logs a warning for each check that could not run, and for each feature that does not work with the
+// image.
+func (d *deployment) runPreflightChecks(ctx *pulumi.Context) error {
 	pinned, err := d.pinnedImages(ctx)
 	if err != nil {
 		return err
 	}
 	var selfTestErr error
-	var selfTest sync.WaitGroup
-	selfTest.Go(func() {
+	var selfTestGroup sync.WaitGroup
+	selfTestGroup.Go(func() {
 		d.selfTest, selfTestErr = d.Live.TestImage(ctx.Context(), preflight.ImageTest{
 			Engines: d.Engines, Cluster: d.Topology, Pinned: pinned, Test: d.testImage, Progress: showProgress(ctx),
 		})
@@ -269,7 +270,7 @@ func (d *deployment) runChecks(ctx *pulumi.Context) error {
 	receiversErr := report.CheckReceivers(ctx.Context(), d.Engines, d.Topology, d.args.AlertReceivers)
 	rulesErr := report.CheckRuleFiles(ctx.Context(), d.Engines, d.Topology, d.ruleFiles)
 	d.report = report
-	selfTest.Wait()
+	selfTestGroup.Wait()
 
 	warnings := slices.Concat(report.NotRun, report.Warnings)
 	if selfTestErr == nil {
@@ -295,7 +296,7 @@ func (d *deployment) check(ctx *pulumi.Context) error {
 	if err := preflight.CheckName(ctx.Context(), d.Engines, d.Topology, d.Owner); err != nil {
 		return err
 	}
-	if err := d.runChecks(ctx); err != nil {
+	if err := d.runPreflightChecks(ctx); err != nil {
 		return err
 	}
 	if err := d.prepareCertificates(ctx, time.Now()); err != nil {
@@ -358,7 +359,7 @@ func (d *deployment) agentBinaries(ctx context.Context) (map[string]agentbinary.
 		}
 		binary, cached := byArchitecture[info.Architecture]
 		if !cached {
-			binary, err = d.agent(ctx, ".", info.Architecture)
+			binary, err = d.getAgentBinary(ctx, ".", info.Architecture)
 			if err != nil {
 				return nil, err
 			}

@@ -121,7 +121,8 @@ func newCluster(
 	connect := func(cluster *topology.Cluster, _ func(string) string) (engine.Group, error) {
 		return enginesFor(cluster, docker), nil
 	}
-	d := &deployment{component: name, args: args, connect: connect, agent: getTestAgent, testImage: passSelfTest}
+	d := &deployment{componentName: name, args: args, connect: connect, getAgentBinary: getTestAgent,
+		testImage: passSelfTest}
 	return d.run(ctx)
 }
 

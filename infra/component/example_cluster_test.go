@@ -19,11 +19,11 @@ import (
 // deployment succeeds.
 func TestClusterInAUsersOwnStack(t *testing.T) {
 	s := livestack.NewExample(t, "component", "shop")
-	service := s.Cluster + "-orders"
+	serviceContainer := s.Cluster + "-orders"
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		_ = s.Docker.Remove(ctx, service) // The container only remains if the test failed.
+		_ = s.Docker.Remove(ctx, serviceContainer) // The container only remains if the test failed.
 	})
 	ports := livestack.FreePorts(t)
 	s.Configure(map[string]any{"shop:ports": ports})
@@ -63,6 +63,6 @@ func TestClusterInAUsersOwnStack(t *testing.T) {
 	t.Log("destroying the stack leaves nothing behind")
 	s.Destroy()
 	s.AssertNothingLeft()
-	_, err = s.Docker.Inspect(t.Context(), service)
+	_, err = s.Docker.Inspect(t.Context(), serviceContainer)
 	assert.ErrorContains(t, err, "No such container")
 }

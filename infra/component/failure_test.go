@@ -46,7 +46,7 @@ func TestRelevantLinesOfALog(t *testing.T) {
 	assert.Contains(t, lines[1], "consequence 0 ")
 	assert.Equal(t, "stopped", lines[len(lines)-1])
 	// The excerpt consists of the first errors, one line with an ellipsis, and the last lines.
-	assert.Len(t, lines, errorLines+1+endLines)
+	assert.Len(t, lines, maxErrorLines+1+endLines)
 	for _, line := range lines {
 		// A line that was shortened ends with one extra character, an ellipsis.
 		assert.LessOrEqual(t, len([]rune(line)), maxLineLength+1)

@@ -63,8 +63,8 @@ func newSandbox(t *testing.T) sandbox {
 	return s
 }
 
-// start starts a script, with its paths redirected into the sandbox.
-func (s sandbox) start(script string) *exec.Cmd {
+// startScript starts a script, with its paths redirected into the sandbox.
+func (s sandbox) startScript(script string) *exec.Cmd {
 	s.t.Helper()
 	for from, to := range map[string]string{
 		VolumePath: "var", topology.HAProxyConfDir: "conf", "/run/warren-seen.cfg": "run/seen.cfg",
@@ -88,7 +88,7 @@ func (s sandbox) start(script string) *exec.Cmd {
 func (s sandbox) runConfigJob(conf string) error {
 	s.t.Helper()
 	require.NoError(s.t, os.WriteFile(filepath.Join(s.dir, "etc/haproxy.cfg"), []byte(conf), 0o600))
-	cmd := s.start(ConfigScript)
+	cmd := s.startScript(ConfigScript)
 	timeout := time.AfterFunc(10*time.Second, func() { _ = cmd.Process.Kill() })
 	defer timeout.Stop()
 	return cmd.Wait()
@@ -109,7 +109,7 @@ func (s sandbox) requireEvents(want string) {
 
 func TestHAProxyReloadsValidConfigurations(t *testing.T) {
 	s := newSandbox(t)
-	server := s.start(ServerScript)
+	server := s.startScript(ServerScript)
 	require.NoError(t, s.runConfigJob("one"), "HAProxy waits for its first configuration")
 	s.requireEvents("run one\n")
 	require.NoError(t, s.runConfigJob("two"))
@@ -129,13 +129,13 @@ func TestHAProxyReloadsValidConfigurations(t *testing.T) {
 
 func TestHAProxyRestartsWithTheConfigurationInTheVolume(t *testing.T) {
 	s := newSandbox(t)
-	first := s.start(ServerScript)
+	first := s.startScript(ServerScript)
 	require.NoError(t, s.runConfigJob("one"))
 	s.requireEvents("run one\n")
 	require.NoError(t, syscall.Kill(-first.Process.Pid, syscall.SIGKILL))
 	_ = first.Wait()
 	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "var/haproxy.cfg"), []byte("two"), 0o600))
-	s.start(ServerScript)
+	s.startScript(ServerScript)
 	s.requireEvents("run one\nrun two\n")
 }
 
@@ -144,7 +144,7 @@ func TestHAProxyRestartsWithTheConfigurationInTheVolume(t *testing.T) {
 func TestHAProxyStartsWithAnEmptyVolume(t *testing.T) {
 	s := newSandbox(t)
 	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "conf/haproxy.cfg"), []byte("copied"), 0o600))
-	s.start(ServerScript)
+	s.startScript(ServerScript)
 	s.requireEvents("run copied\n")
 }
 
@@ -167,7 +167,7 @@ func TestCertificates(t *testing.T) {
 	uploadCertificate := func(text string) {
 		require.NoError(t, os.WriteFile(filepath.Join(s.dir, "etc/certificate.pem"), []byte(text), 0o600))
 	}
-	s.start(ServerScript)
+	s.startScript(ServerScript)
 	uploadCertificate("first")
 	uploadedCAFile := filepath.Join(s.dir, "etc/ca.pem")
 	volumeCAFile := filepath.Join(s.dir, "var/ca.pem")

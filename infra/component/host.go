@@ -96,28 +96,29 @@ func newProvider(
 		host = topology.Host{Engine: topology.UnreachableEngine}
 	}
 	// The provider is also started for an unreachable host, where its daemon check would fail.
-	provider := &docker.ProviderArgs{
+	providerArgs := &docker.ProviderArgs{
 		Host: pulumi.String(host.Engine), DisableDockerDaemonCheck: pulumi.Bool(true),
 	}
 	if host.CertPath != "" {
-		provider.CertPath = pulumi.String(host.CertPath)
+		providerArgs.CertPath = pulumi.String(host.CertPath)
 	}
 	if len(host.SSHOptions) > 0 {
-		provider.SshOpts = pulumi.ToStringArray(host.SSHOptions)
+		providerArgs.SshOpts = pulumi.ToStringArray(host.SSHOptions)
 	}
-	return docker.NewProvider(ctx, name, provider, opts...)
+	return docker.NewProvider(ctx, name, providerArgs, opts...)
 }
 
 // extraHosts returns the /etc/hosts entries with which a container resolves the names of containers on
 // other hosts.
 func extraHosts(cluster *topology.Cluster, host string) docker.ContainerHostArrayInput {
-	names := cluster.RemoteNodeAddresses(host)
-	if len(names) == 0 {
+	addressByName := cluster.RemoteNodeAddresses(host)
+	if len(addressByName) == 0 {
 		return nil
 	}
 	var array docker.ContainerHostArray
-	for _, name := range slices.Sorted(maps.Keys(names)) {
-		array = append(array, docker.ContainerHostArgs{Host: pulumi.String(name), Ip: pulumi.String(names[name])})
+	for _, name := range slices.Sorted(maps.Keys(addressByName)) {
+		array = append(array,
+			docker.ContainerHostArgs{Host: pulumi.String(name), Ip: pulumi.String(addressByName[name])})
 	}
 	return array
 }
@@ -129,7 +130,7 @@ func publishToHosts(cluster *topology.Cluster, host string) docker.ContainerPort
 		return nil
 	}
 	var ports docker.ContainerPortArray
-	for _, port := range cluster.HostPorts() {
+	for _, port := range cluster.InterHostPorts() {
 		ports = append(ports, publishPort(cluster, host, port, port))
 	}
 	return ports

@@ -70,7 +70,7 @@ func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 	wantPorts := map[float64]string{5672: "192.0.2.2", 15672: "192.0.2.2"}
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
-	for _, port := range cluster.HostPorts() {
+	for _, port := range cluster.InterHostPorts() {
 		wantPorts[float64(port)] = "192.0.2.2"
 	}
 	assert.Equal(t, wantPorts, ports("rabbit2"))

@@ -38,22 +38,22 @@ func (h *dockerHost) newImage(
 	}
 	// Find the ID of the image that the reference points to now. Prefer the engine's answer to the Pulumi
 	// state.
-	var tagged pulumi.StringInput = image.ImageId
+	var taggedID pulumi.StringInput = image.ImageId
 	if id := h.Live.ImageID(h.host, reference); id != "" {
-		tagged = pulumi.String(id)
+		taggedID = pulumi.String(id)
 	}
 	// The stash keeps the first ID that it was given. Only an upgrade replaces it, and thereby pins the new
 	// ID.
-	followTag := pulumi.IgnoreChanges([]string{"input"})
+	pinOption := pulumi.IgnoreChanges([]string{"input"})
 	if os.Getenv(topology.UpgradeVariable) == "1" {
-		followTag = pulumi.ReplaceOnChanges([]string{"input"})
+		pinOption = pulumi.ReplaceOnChanges([]string{"input"})
 	}
-	pin, err := pulumi.NewStash(ctx, pinName(name, reference), &pulumi.StashArgs{Input: tagged},
-		append(opts, followTag, pulumi.DependsOn([]pulumi.Resource{image}))...)
+	pin, err := pulumi.NewStash(ctx, pinName(name, reference), &pulumi.StashArgs{Input: taggedID},
+		append(opts, pinOption, pulumi.DependsOn([]pulumi.Resource{image}))...)
 	if err != nil {
 		return nil, err
 	}
-	return pulumi.All(pin.Output, tagged).ApplyT(func(ids []any) (string, error) {
+	return pulumi.All(pin.Output, taggedID).ApplyT(func(ids []any) (string, error) {
 		pinned, _ := ids[0].(string)
 		if h.unreachable {
 			return pinned, nil
@@ -72,7 +72,7 @@ func (h *dockerHost) newImage(
 // pinName returns the name of the resource that pins the ID of an image, given the image's resource name
 // and its reference. The pin is a pulumi.Stash, a resource that does nothing but store a value in the
 // state.
-func pinName(image, reference string) string { return image + "@" + reference }
+func pinName(imageResourceName, reference string) string { return imageResourceName + "@" + reference }
 
 // nodeImageName returns the resource name of the RabbitMQ image on a host.
 func (d *deployment) nodeImageName(host string) string {
@@ -81,12 +81,12 @@ func (d *deployment) nodeImageName(host string) string {
 
 // pinnedImages returns the image ID that the state has pinned for the nodes on each host.
 func (d *deployment) pinnedImages(ctx *pulumi.Context) (map[string]string, error) {
-	hosts := map[string]string{}
+	hostByPinName := map[string]string{}
 	for _, host := range d.Topology.HostNames() {
-		hosts[pinName(d.nodeImageName(host), d.Topology.Image)] = host
+		hostByPinName[pinName(d.nodeImageName(host), d.Topology.Image)] = host
 	}
 	stashes, err := preflight.ReadStashes(ctx, func(name string) bool {
-		_, isPin := hosts[name]
+		_, isPin := hostByPinName[name]
 		return isPin
 	})
 	if err != nil {
@@ -94,7 +94,7 @@ func (d *deployment) pinnedImages(ctx *pulumi.Context) (map[string]string, error
 	}
 	pinned := map[string]string{}
 	for name, id := range stashes {
-		pinned[hosts[name]] = id
+		pinned[hostByPinName[name]] = id
 	}
 	return pinned, nil
 }
@@ -105,17 +105,17 @@ func (d *deployment) pinnedImages(ctx *pulumi.Context) (map[string]string, error
 func (h *dockerHost) compareImages(
 	ctx context.Context, reference, role, pinned, tagged string,
 ) (string, error) {
-	upgrade := fmt.Sprintf("`warren up --stack %s --upgrade`, or `%s=1 pulumi up`", h.Topology.Stack,
+	upgradeCommands := fmt.Sprintf("`warren up --stack %s --upgrade`, or `%s=1 pulumi up`", h.Topology.Stack,
 		topology.UpgradeVariable)
 	if pinned != tagged {
 		description := h.engine.DescribeImage(ctx, tagged)
 		if _, err := h.engine.ImageInspect(ctx, pinned); err != nil {
 			return "", fmt.Errorf("the engine%s does not have the image that the stack was deployed with (%w). %s "+
 				"is now %s. Load the old image again, or switch to the new image with %s", preflight.OnHost(h.host), err,
-				reference, description, upgrade)
+				reference, description, upgradeCommands)
 		}
 		return fmt.Sprintf("%s%s is now %s. The stack stays at %s. To upgrade, run %s", reference,
-			preflight.OnHost(h.host), description, h.engine.DescribeImage(ctx, pinned), upgrade), nil
+			preflight.OnHost(h.host), description, h.engine.DescribeImage(ctx, pinned), upgradeCommands), nil
 	}
 	host, running := h.Live.ImageOfRole(role, h.host)
 	if running == "" || running == pinned {

@@ -34,11 +34,11 @@ func newJoinJob(
 	if n.TLSVolume != nil {
 		files = append(files, args.TLS.tlsFiles(cluster, args.node)...)
 	}
-	container := cluster.JoinJobName(args.node)
-	job := args.agentJob(container, topology.JoinJobHost(args.node), desired, files)
+	containerName := cluster.JoinJobName(args.node)
+	job := args.agentJob(containerName, topology.JoinJobHost(args.node), desired, files)
 	job.Volumes = tlsMount(n.TLSVolume)
 	job.Labels = args.containerLabels(topology.RoleJoinJob,
-		args.Live.AgentJobGeneration(args.node.Host, container, desired),
+		args.Live.AgentJobGeneration(args.node.Host, containerName, desired),
 		labels{topology.LabelNode: pulumi.String(args.node.Name), topology.LabelNodeContainer: n.Container.ID()})
 	return args.newContainer(ctx, name, job, nil, opts...)
 }

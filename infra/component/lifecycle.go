@@ -77,23 +77,23 @@ type goal struct {
 	// container is the name of the container. failure is the sentence to report if the container does not
 	// reach the goal.
 	container, failure string
-	// job is true for a job, and false for a server. A job needs no timeout, because it exits by itself if it
+	// isJob is true for a job, and false for a server. A job needs no timeout, because it exits by itself if it
 	// makes no progress.
-	job bool
+	isJob bool
 	// subject is the name of the container that a job works on, if any, such as the node of a join job. The
 	// wait fails if that container keeps crashing.
 	subject string
-	// rerun reports whether the job's container must be started again. A job normally runs because Pulumi
+	// needsRerun reports whether the job's container must be started again. A job normally runs because Pulumi
 	// replaces its container, but `pulumi up --target` can replace a node without replacing its job. rerun may
 	// be nil.
-	rerun func() bool
+	needsRerun func() bool
 }
 
 // awaitGoal waits until a container has reached its goal. While a job runs, it periodically calls report with
 // the condition that the job is waiting for. The error contains the reason, taken from the job's status or
 // from the logs.
 func awaitGoal(ctx context.Context, docker *engine.Client, g goal, report func(condition string)) error {
-	if g.job {
+	if g.isJob {
 		return awaitJob(ctx, docker, g, report)
 	}
 	return awaitHealthy(ctx, docker, g)
@@ -247,9 +247,9 @@ func runToCompletion(ctx context.Context, docker *engine.Client, name string) er
 const (
 	// logTailLines is the number of log lines to read. It is more than a node writes between two crashes.
 	logTailLines = 200
-	// errorLines is the maximum number of error lines that a failure message shows. The earliest ones are
+	// maxErrorLines is the maximum number of error lines that a failure message shows. The earliest ones are
 	// shown.
-	errorLines = 8
+	maxErrorLines = 8
 	// endLines is the number of final lines that a failure message also shows, because the cause may not have
 	// been logged as an error.
 	endLines = 8
@@ -317,7 +317,7 @@ func relevantLines(log string) []string {
 	}
 	end := max(0, len(lines)-endLines)
 	for _, line := range lines[:end] {
-		if strings.Contains(line, "[error]") && len(picked) < errorLines {
+		if strings.Contains(line, "[error]") && len(picked) < maxErrorLines {
 			picked = append(picked, line)
 		}
 	}

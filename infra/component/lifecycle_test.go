@@ -52,9 +52,9 @@ func TestAwaitGoal(t *testing.T) {
 	failed := enginetest.State{Exited: true, ExitCode: 1}
 	// A goal is what a deployment waits for: a job must exit successfully, and a server must become healthy. A
 	// join job also fails if its subject, the node's container, keeps crashing.
-	job := goal{container: "c", failure: "Failed.", job: true}
+	job := goal{container: "c", failure: "Failed.", isJob: true}
 	server := goal{container: "c", failure: "Failed."}
-	join := goal{container: "c", failure: "Failed.", job: true, subject: "node"}
+	join := goal{container: "c", failure: "Failed.", isJob: true, subject: "node"}
 	for name, test := range map[string]struct {
 		goal goal
 		// runtime is how long a job runs before it exits.
@@ -130,7 +130,7 @@ func TestAJobMayTakeLong(t *testing.T) {
 
 		var reported string
 		report := func(condition string) { reported = condition }
-		require.NoError(t, awaitGoal(t.Context(), docker, goal{container: "job", job: true}, report))
+		require.NoError(t, awaitGoal(t.Context(), docker, goal{container: "job", isJob: true}, report))
 		assert.Equal(t, "orders has caught up", reported)
 	})
 }

@@ -59,8 +59,8 @@ func newLoadBalancer(
 	if err != nil {
 		return nil, err
 	}
-	config := name + "-config"
-	lb.Volume, err = args.newVolume(ctx, config, args.balancer.VolumeName(), topology.RoleLoadBalancer,
+	configName := name + "-config"
+	lb.Volume, err = args.newVolume(ctx, configName, args.balancer.VolumeName(), topology.RoleLoadBalancer,
 		nil, parent)
 	if err != nil {
 		return nil, err
@@ -69,7 +69,7 @@ func newLoadBalancer(
 	if err != nil {
 		return nil, err
 	}
-	lb.ConfigJob, err = lb.newConfigJob(ctx, config, args, image, parent, dependsOn)
+	lb.ConfigJob, err = lb.newConfigJob(ctx, configName, args, image, parent, dependsOn)
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +77,7 @@ func newLoadBalancer(
 	lb.ready = []pulumi.ResourceArrayOutput{
 		args.await(ctx, lb.Container, goal{container: haproxy, failure: "HAProxy did not start."}),
 		args.await(ctx, lb.ConfigJob, goal{
-			container: args.balancer.ConfigJobName(), job: true, subject: haproxy,
+			container: args.balancer.ConfigJobName(), isJob: true, subject: haproxy,
 			failure: "The load balancer did not accept its configuration.",
 		}),
 	}

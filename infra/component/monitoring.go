@@ -65,11 +65,11 @@ func newMonitoring(
 	// it.
 	stack := monitoring.FromHost(h.Topology.Outputs(topology.Secrets{}), monitor.Host)
 	// webFiles returns the files that configure the web server of Prometheus or Alertmanager.
-	webFiles := func(host string) docker.ContainerUploadArray {
+	webFiles := func(serviceHostName string) docker.ContainerUploadArray {
 		files := docker.ContainerUploadArray{readableSecretFile(monitoring.WebPath,
 			monitoring.WebConf(stack, h.Secrets))}
 		if stack.TLS {
-			files = append(files, readableSecretFile(monitoring.CertificatePath, h.TLS.Servers[host]))
+			files = append(files, readableSecretFile(monitoring.CertificatePath, h.TLS.Servers[serviceHostName]))
 		}
 		return files
 	}
@@ -92,7 +92,7 @@ func newMonitoring(
 		publicFile(monitoring.RulesPath, monitoring.OwnRuleFile(stack)),
 		passwordFile(h))
 	for i, rules := range h.ruleFiles {
-		prometheusFiles = append(prometheusFiles, publicFile(monitoring.OwnRulesPath(i), rules))
+		prometheusFiles = append(prometheusFiles, publicFile(monitoring.OperatorRulesPath(i), rules))
 	}
 	m.Prometheus, err = monitoringService{
 		name: topology.PrometheusHost, role: topology.RolePrometheus,
@@ -143,12 +143,12 @@ func alertmanagerCluster(
 
 // readRuleFiles returns the contents of the operator's rule files, whose paths are relative to the project's
 // directory. The error lists every file that cannot be read.
-func readRuleFiles(project string, cluster *topology.Cluster) ([]string, error) {
+func readRuleFiles(projectDir string, cluster *topology.Cluster) ([]string, error) {
 	var contents []string
 	var problems topology.Problems
 	for i, name := range cluster.Monitoring.RuleFiles {
 		if !filepath.IsAbs(name) {
-			name = filepath.Join(project, name)
+			name = filepath.Join(projectDir, name)
 		}
 		content, err := os.ReadFile(name)
 		if err != nil {

@@ -57,8 +57,8 @@ func TestGrafanaIsDeployedIfItsImageIsConfigured(t *testing.T) {
 	assert.NotContains(t, fmt.Sprint(pulumitest.Plain(c.Inputs["envs"])), "s3cret-s")
 	for _, upload := range pulumitest.Array(c.Inputs["uploads"]) {
 		content := upload.ObjectValue()["content"]
-		secret := strings.Contains(fmt.Sprint(pulumitest.Plain(content)), "s3cret-s")
-		assert.Equal(t, secret, content.IsSecret(), upload.ObjectValue()["file"].StringValue())
+		containsSecret := strings.Contains(fmt.Sprint(pulumitest.Plain(content)), "s3cret-s")
+		assert.Equal(t, containsSecret, content.IsSecret(), upload.ObjectValue()["file"].StringValue())
 	}
 }
 
@@ -87,8 +87,9 @@ func TestMonitoringRevealsNoSecret(t *testing.T) {
 				content := upload.ObjectValue()["content"]
 				text := fmt.Sprint(pulumitest.Plain(content))
 				// "$2a$" is the prefix of a bcrypt password hash.
-				secret := strings.Contains(text, "s3cret-s") || strings.Contains(text, "$2a$")
-				assert.Equalf(t, secret, content.IsSecret(), "%s of %s", upload.ObjectValue()["file"].StringValue(), name)
+				containsSecret := strings.Contains(text, "s3cret-s") || strings.Contains(text, "$2a$")
+				assert.Equalf(t, containsSecret, content.IsSecret(), "%s of %s",
+					upload.ObjectValue()["file"].StringValue(), name)
 			}
 		}
 	}

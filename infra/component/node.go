@@ -107,10 +107,11 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 	}
 
 	n.ready = args.await(ctx, n.JoinJob, goal{
-		container: args.Topology.JoinJobName(args.node), job: true,
+		container: args.Topology.JoinJobName(args.node), isJob: true,
 		subject: args.Topology.ContainerName(args.node),
 		failure: args.node.Name + " did not become a running member of the cluster.",
-		rerun:   replaced.Load, // Rerun the job for a replaced node, as `pulumi up --target` may not replace the job.
+		// Rerun the job for a replaced node, as `pulumi up --target` may not replace the job.
+		needsRerun: replaced.Load,
 	})
 	return n, ctx.RegisterResourceOutputs(n, pulumi.Map{
 		"nodeName":  pulumi.String(args.node.NodeName()),

@@ -12,12 +12,12 @@ import (
 
 // readPlugins validates the files in cluster.PluginFiles, and sets the Hash field of each. Relative paths
 // are resolved against the project directory. The error lists every invalid file.
-func readPlugins(project string, cluster *topology.Cluster) error {
+func readPlugins(projectDir string, cluster *topology.Cluster) error {
 	var problems topology.Problems
 	for i, file := range cluster.PluginFiles {
 		path := file.Path
 		if !filepath.IsAbs(path) {
-			path = filepath.Join(project, path)
+			path = filepath.Join(projectDir, path)
 		}
 		content, err := os.ReadFile(path)
 		if err != nil {

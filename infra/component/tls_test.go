@@ -18,9 +18,9 @@ import (
 	"warren/topology/certificate"
 )
 
-// ownCertificate returns the settings for an operator-supplied certificate for 127.0.0.1, issued at the
-// given time.
-func ownCertificate(t *testing.T, issuedAt time.Time) map[string]string {
+// operatorCertificateSettings returns the settings for an operator-supplied certificate for 127.0.0.1,
+// issued at the given time.
+func operatorCertificateSettings(t *testing.T, issuedAt time.Time) map[string]string {
 	t.Helper()
 	pair, err := certificate.NewAuthority("own", issuedAt)
 	require.NoError(t, err)
@@ -37,7 +37,7 @@ func ownCertificate(t *testing.T, issuedAt time.Time) map[string]string {
 func TestAStackWithTLS(t *testing.T) {
 	for name, config := range map[string]map[string]string{
 		"generated CA":               {"tls": "required"},
-		"the operator's certificate": ownCertificate(t, time.Now()),
+		"the operator's certificate": operatorCertificateSettings(t, time.Now()),
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, err := deploy(t, &enginetest.Fake{}, config, certificate.PrivateKeySetting)
@@ -53,7 +53,7 @@ func TestAStackWithTLS(t *testing.T) {
 }
 
 func TestInvalidCertificateSettings(t *testing.T) {
-	validSettings := ownCertificate(t, time.Now())
+	validSettings := operatorCertificateSettings(t, time.Now())
 	// changes overrides some of the valid settings. encrypted lists the settings that are stored as Pulumi
 	// secrets, and want lists texts that the error must contain.
 	for name, test := range map[string]struct {
@@ -127,7 +127,7 @@ func TestAnExpiredClientCAIsRefused(t *testing.T) {
 // Nodes always authenticate each other with the CA that the stack generates, even if clients see a
 // certificate that the operator has supplied.
 func TestInterNodeTLS(t *testing.T) {
-	own := ownCertificate(t, time.Now())
+	own := operatorCertificateSettings(t, time.Now())
 	for name, config := range map[string]map[string]string{
 		"generated CA": {"tls": "required"}, "the operator's certificate": own,
 	} {

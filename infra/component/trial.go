@@ -60,8 +60,8 @@ func (a nodeArgs) runTrial(ctx context.Context, pulumiCtx *pulumi.Context) error
 		return nil
 	}
 	a.trialOnce.Do(func() {
-		trial, err := a.engine.Inspect(ctx, c.TrialContainerName())
-		if err == nil && !a.Live.SettingsHaveRun(c, a.host, trial.ID) {
+		trialContainer, err := a.engine.Inspect(ctx, c.TrialContainerName())
+		if err == nil && !a.Live.SettingsHaveRun(c, a.host, trialContainer.ID) {
 			_ = pulumiCtx.Log.Info("testing the new settings on a trial node before any node is changed",
 				&pulumi.LogArgs{Resource: a.trial, Ephemeral: true})
 			err = runToCompletion(ctx, a.engine, c.TrialContainerName())

@@ -133,7 +133,7 @@ func (s *Stack) decryptSecrets(ctx context.Context, file []byte) (map[string]str
 
 // securePaths returns the path of each encrypted value in a stack file. A path consists of map keys and
 // list indexes.
-func securePaths(file []byte) (paths [][]any) {
+func securePaths(content []byte) (paths [][]any) {
 	var walk func(value any, path []any)
 	walk = func(value any, path []any) {
 		switch value := value.(type) {
@@ -151,7 +151,7 @@ func securePaths(file []byte) (paths [][]any) {
 		}
 	}
 	var parsed struct{ Config map[string]any }
-	_ = yaml.Unmarshal(file, &parsed) // Pulumi reports an invalid file.
+	_ = yaml.Unmarshal(content, &parsed) // Pulumi reports an invalid file.
 	walk(parsed.Config, nil)
 	return paths
 }

@@ -47,7 +47,7 @@ func TestRestoreDeletesOnlyReplaceableVolumes(t *testing.T) {
 			deletable: true},
 		"volume of an earlier restore": {volume: nodeVolume{node: "a", archiveID: "x"}},
 		"volume of a restored cluster that is deployed": {volume: nodeVolume{node: "a", archiveID: "x",
-			deployed: true},
+			engineHasNodes: true},
 			resuming: true},
 		"volume that a recovery has saved": {volume: nodeVolume{node: "a"}, replace: []string{"a"},
 			deletable: true},

@@ -45,10 +45,10 @@ func (s *Stack) Authority(ctx context.Context) (*certificate.Authority, error) {
 	return nil, nil
 }
 
-// OwnCertificate returns the certificate and key that the operator supplied in the stack file
+// OperatorCertificate returns the certificate and key that the operator supplied in the stack file
 // (Pulumi.<stack>.yaml), as opposed to those that the stack's CA issues. They are empty if the file
 // contains none.
-func (s *Stack) OwnCertificate(ctx context.Context) (certificate.Pair, error) {
+func (s *Stack) OperatorCertificate(ctx context.Context) (certificate.Pair, error) {
 	file, err := os.ReadFile(filepath.Join(s.root, project.StackFile(s.name)))
 	if err != nil {
 		return certificate.Pair{}, err
@@ -67,9 +67,9 @@ func (s *Stack) OwnCertificate(ctx context.Context) (certificate.Pair, error) {
 		Key: value(certificate.PrivateKeySetting)}, nil
 }
 
-// SetOwnCertificate stores the operator's certificate and key in the stack file, encrypted, so that the
+// SetOperatorCertificate stores the operator's certificate and key in the stack file, encrypted, so that the
 // next deployment keeps them.
-func (s *Stack) SetOwnCertificate(ctx context.Context, pair certificate.Pair) error {
+func (s *Stack) SetOperatorCertificate(ctx context.Context, pair certificate.Pair) error {
 	if err := s.SetSecret(ctx, stackconfig.Namespace+certificate.PrivateKeySetting, pair.Key); err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func TestUpAfterAKilledUp(t *testing.T) {
 
 	assert.Contains(t, string(output), "ha_queue", "the queues are declared")
 
-	out, err := s.Pulumi.Outputs(t.Context())
+	stackOutputs, err := s.Pulumi.Outputs(t.Context())
 	require.NoError(t, err)
-	assert.Equal(t, "admin", out["username"].Value)
+	assert.Equal(t, "admin", stackOutputs["username"].Value)
 }

@@ -109,7 +109,7 @@ func (s *Stack) deleteDirectories(ctx context.Context, record directoryRecord) e
 	if len(record.Directories) == 0 {
 		return nil
 	}
-	st, err := s.export(ctx)
+	st, err := s.exportState(ctx)
 	if err != nil {
 		return err
 	}
@@ -157,10 +157,10 @@ func deleteOwnedDirectories(ctx context.Context, d nodeDirectory, owner string) 
 	return datadir.Host{Docker: docker, Image: d.Image, Owner: owner}.DeleteAll(ctx, path.Dir(d.Path))
 }
 
-// checkDirectories checks, before a restore, that a data directory can be created for each node that has no
-// volume. Nodes that have a volume need no check, because the restore deletes their directories together
-// with their volumes.
-func checkDirectories(ctx context.Context, c *topology.Cluster, engines engine.Group) error {
+// checkDirectoriesForRestore checks, before a restore, that a data directory can be created for each node
+// that has no volume. Nodes that have a volume need no check, because the restore deletes their directories
+// together with their volumes.
+func checkDirectoriesForRestore(ctx context.Context, c *topology.Cluster, engines engine.Group) error {
 	var problems []error
 	for _, n := range c.Nodes {
 		request := datadir.Request{Volume: c.VolumeName(n), Directory: c.DataDirectoryOf(n)}
@@ -185,9 +185,9 @@ func checkDirectories(ctx context.Context, c *topology.Cluster, engines engine.G
 		"starts the nodes with that data, and no restore is needed", errors.Join(problems...))
 }
 
-// deleteDirectoriesOf deletes the data directories that are recorded in a node's volume. It first removes
-// the containers that use the volume.
-func deleteDirectoriesOf(ctx context.Context, host datadir.Host, volume string) error {
+// deleteDirectoriesOfVolume deletes the data directories that are recorded in a node's volume. It first
+// removes the containers that use the volume.
+func deleteDirectoriesOfVolume(ctx context.Context, host datadir.Host, volume string) error {
 	directories, err := host.Directories(ctx, volume)
 	if err != nil || len(directories) == 0 {
 		return err

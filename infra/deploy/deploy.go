@@ -147,7 +147,7 @@ func (s *Stack) Preview(ctx context.Context) error {
 	if err := s.prepareFiles(); err != nil {
 		return err
 	}
-	_, err := s.export(ctx)
+	_, err := s.exportState(ctx)
 	if errors.Is(err, errNoStack) {
 		_, err = s.pulumi(ctx, s.workDir, nil, "stack", "init", s.name)
 	}
@@ -184,7 +184,7 @@ func (s *Stack) up(ctx context.Context) error {
 	var st state
 	var exportErr error
 	var export sync.WaitGroup
-	export.Go(func() { st, exportErr = s.export(ctx) })
+	export.Go(func() { st, exportErr = s.exportState(ctx) })
 	created, err := s.selectOrCreate(ctx)
 	export.Wait()
 	if err != nil {
@@ -244,7 +244,7 @@ func (s *Stack) Down(ctx context.Context) error {
 		return err
 	}
 
-	st, err := s.export(ctx)
+	st, err := s.exportState(ctx)
 	if err != nil {
 		return err
 	}
@@ -306,8 +306,8 @@ func (s *Stack) selectOrCreate(ctx context.Context) (created bool, err error) {
 	return true, selectStack()
 }
 
-// checkFile returns an error if the project has no file for the stack.
-func (s *Stack) checkFile() error {
+// checkStackFileExists returns an error if the project has no file for the stack.
+func (s *Stack) checkStackFileExists() error {
 	_, err := os.Stat(filepath.Join(s.root, project.StackFile(s.name)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("there is no %s: choose one of %s, or run `warren init %s`", project.StackFile(s.name),
@@ -318,7 +318,7 @@ func (s *Stack) checkFile() error {
 
 // prepareFiles checks that the stack file exists, and then calls copyFiles.
 func (s *Stack) prepareFiles() error {
-	if err := s.checkFile(); err != nil {
+	if err := s.checkStackFileExists(); err != nil {
 		return err
 	}
 	return s.copyFiles()

@@ -106,7 +106,7 @@ func (p *testProject) openWith(name string, opts Options) (*Stack, *bytes.Buffer
 func (p *testProject) state(s *Stack) state {
 	p.t.Helper()
 	require.NoError(p.t, s.copyFiles())
-	st, err := s.export(p.t.Context())
+	st, err := s.exportState(p.t.Context())
 	require.NoError(p.t, err)
 	return st
 }

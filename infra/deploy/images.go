@@ -26,7 +26,7 @@ import (
 // own images. The images on this machine's engine are then copied to the stack's hosts, which may not have
 // access to a registry.
 func (s *Stack) EnsureImages(ctx context.Context) error {
-	if err := s.checkFile(); err != nil {
+	if err := s.checkStackFileExists(); err != nil {
 		return err
 	}
 	return s.ensureImages(ctx, s.settings.images()...)
@@ -48,8 +48,8 @@ func (s *Stack) ensureImages(ctx context.Context, images ...string) error {
 	}
 	defer docker.Close()
 	if err := docker.Ping(ctx); err != nil {
-		// engineHidden means that docker:host may be set although it is not in values.
-		runsElsewhere := len(hosts) > 0 || s.settings.values[engineKey] != "" || s.settings.engineHidden
+		// engineMayBeSetElsewhere means that docker:host may be set although it is not in values.
+		runsElsewhere := len(hosts) > 0 || s.settings.values[engineKey] != "" || s.settings.engineMayBeSetElsewhere
 		if len(warrenImages) == 0 && runsElsewhere {
 			return nil // The remote engines pull the images themselves.
 		}

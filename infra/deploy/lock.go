@@ -26,8 +26,8 @@ type pulumiLock struct {
 // removeStaleLocks removes the locks of Pulumi processes that have died. Pulumi never removes such locks by
 // itself. It returns an error if the stack has a lock that is not known to be stale.
 func (s *Stack) removeStaleLocks(ctx context.Context) error {
-	dir, isFile := project.BackendDir(s.backend)
-	if !isFile {
+	dir, isFileBackend := project.BackendDir(s.backend)
+	if !isFileBackend {
 		return nil // For other backends, exportIfIdle checks the lock when a repair is needed.
 	}
 	dir = filepath.Join(dir, ".pulumi", "locks", "organization", s.settings.project, s.name)
@@ -58,21 +58,21 @@ func (s *Stack) removeStaleLocks(ctx context.Context) error {
 // other backends, exportIfIdle runs a refresh, which fails if it cannot acquire the lock, and then reads
 // the state again. That refresh targets only the stack resource, and keeps the pending operations.
 func (s *Stack) exportIfIdle(ctx context.Context, st state) (state, error) {
-	if _, isFile := project.BackendDir(s.backend); isFile {
+	if _, isFileBackend := project.BackendDir(s.backend); isFileBackend {
 		return st, nil
 	}
-	stacks := st.ofType(stackType)
-	if len(stacks) == 0 {
+	stackResources := st.ofType(stackType)
+	if len(stackResources) == 0 {
 		return nil, fmt.Errorf("stack %s has unfinished operations but no resources: resolve them with "+
 			"`warren pulumi refresh --stack %[1]s`", s.name)
 	}
 	_, err := s.pulumi(ctx, s.workDir, nil, "refresh", "--yes", "--skip-preview", "--skip-pending-creates",
-		"--stack", s.name, "--target", stacks[0].text("urn"))
+		"--stack", s.name, "--target", stackResources[0].text("urn"))
 	if err != nil {
 		return nil, fmt.Errorf("stack %s has unfinished operations, and cannot be locked to repair it: %w",
 			s.name, err)
 	}
-	return s.export(ctx)
+	return s.exportState(ctx)
 }
 
 // removeLockIfStale removes a lock whose process has died on this host. It returns an error for any other

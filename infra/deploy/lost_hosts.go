@@ -79,19 +79,19 @@ func (s *Stack) forgetUnreachableHosts(ctx context.Context, st state) (advice st
 // removed. It also removes all dependencies on those resources, and removes the hosts from the stack
 // outputs.
 func (s *Stack) forgetHosts(ctx context.Context, st state, hosts []string) (forgotten []object, err error) {
-	urns := map[any]bool{}
+	forgottenURNs := map[any]bool{}
 	st.deployment().deleteFunc("resources", func(r any) bool {
 		resource, _ := r.(map[string]any)
 		onHost := slices.Contains(hosts, object(resource).host())
 		if onHost {
 			forgotten = append(forgotten, resource)
-			urns[resource["urn"]] = true
+			forgottenURNs[resource["urn"]] = true
 		}
 		return onHost
 	})
 	st.deployment().deleteFunc(pendingOperations, func(p any) bool {
 		operation, _ := p.(map[string]any)
-		return urns[object(operation).object("resource").text("urn")]
+		return forgottenURNs[object(operation).object("resource").text("urn")]
 	})
 	if len(st.pending()) == 0 {
 		delete(st.deployment(), pendingOperations)
@@ -100,9 +100,9 @@ func (s *Stack) forgetHosts(ctx context.Context, st state, hosts []string) (forg
 	for _, r := range st.resources() {
 		// A resource that has been replaced on another host is still in the state under the same URN.
 		// Dependencies on that URN must be kept.
-		delete(urns, r.text("urn"))
+		delete(forgottenURNs, r.text("urn"))
 	}
-	isForgotten := func(urn any) bool { return urns[urn] }
+	isForgotten := func(urn any) bool { return forgottenURNs[urn] }
 	for _, r := range st.resources() {
 		r.deleteFunc("dependencies", isForgotten)
 		properties := r.object("propertyDependencies")

@@ -172,6 +172,7 @@ func TestConfiguredHostsAndALostMajorityStayInTheState(t *testing.T) {
 
 // withResourcesOnH3 replaces the resource rabbit3 in threeHostState with a network, a volume and two
 // containers, all on host h3.
+//
 //nolint:lll // test data
 var withResourcesOnH3 = strings.NewReplacer(`{"urn": "urn:pulumi:dev::warren::N$c::rabbit3", "id": "3",`, `
 	{"urn": "urn:pulumi:dev::warren::N$c::net", "type": "docker:index/network:Network", "outputs": {"name": "warren-dev"},

@@ -31,12 +31,13 @@ func (s *Stack) checkMachine(ctx context.Context, st state, verb string) error {
 		return nil
 	}
 	// Value is the engine's address, from docker:host. The struct matches the output of `pulumi config get
-	// --json`, which is needed if the setting is encrypted or is not in the stack file (engineHidden).
-	host := struct{ Value string }{s.settings.values[engineKey]}
-	if host.Value == "" && s.settings.engineHidden {
+	// --json`, which is needed if the setting is encrypted or is not in the stack file
+	// (engineMayBeSetElsewhere).
+	engineSetting := struct{ Value string }{s.settings.values[engineKey]}
+	if engineSetting.Value == "" && s.settings.engineMayBeSetElsewhere {
 		text, err := s.pulumi(ctx, s.root, nil, "config", "get", engineKey, "--json", "--stack", s.name)
 		if err == nil {
-			err = json.Unmarshal(text, &host)
+			err = json.Unmarshal(text, &engineSetting)
 		}
 		if err != nil && !strings.Contains(err.Error(), "not found") {
 			// docker:host cannot be read, so skip the check. If it is set, it most likely names the same engine on
@@ -44,7 +45,7 @@ func (s *Stack) checkMachine(ctx context.Context, st state, verb string) error {
 			return nil
 		}
 	}
-	docker, err := engine.Connect(topology.Host{Engine: host.Value})
+	docker, err := engine.Connect(topology.Host{Engine: engineSetting.Value})
 	if err != nil {
 		return err
 	}

@@ -40,7 +40,7 @@ func startEngineWithVolumes(t *testing.T, volumes string) string {
 // running cluster from the state. If another clone has a stack with the same name on that machine, its
 // volumes would be deleted.
 func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
-	const volume = `{"Name": "warren-dev-rabbit1-data", "Labels": {"warren.owner": "%s"}}`
+	const volumeFormat = `{"Name": "warren-dev-rabbit1-data", "Labels": {"warren.owner": "%s"}}`
 	for name, c := range map[string]struct {
 		// volumes is the JSON of the engine's volumes, and lost is the --lost flag.
 		volumes string
@@ -48,15 +48,15 @@ func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
 		wantErr string
 	}{
 		"no volumes":               {wantErr: "`warren down --stack dev --lost`"},
-		"own volumes":              {volumes: fmt.Sprintf(volume, "0123")},
+		"own volumes":              {volumes: fmt.Sprintf(volumeFormat, "0123")},
 		"volumes without an owner": {volumes: `{"Name": "warren-dev-rabbit1-data"}`},
 		"declared lost":            {lost: true},
-		"volumes of another clone": {volumes: fmt.Sprintf(volume, "4567"),
+		"volumes of another clone": {volumes: fmt.Sprintf(volumeFormat, "4567"),
 			wantErr: "`warren pulumi stack rm dev --force --preserve-config`"},
 		"volumes of another clone and volumes without an owner": {
-			volumes: `{"Name": "warren-dev-rabbit1-data"},` + fmt.Sprintf(volume, "4567"),
+			volumes: `{"Name": "warren-dev-rabbit1-data"},` + fmt.Sprintf(volumeFormat, "4567"),
 			wantErr: "from another state"},
-		"declared lost, with volumes of another clone": {volumes: fmt.Sprintf(volume, "4567"),
+		"declared lost, with volumes of another clone": {volumes: fmt.Sprintf(volumeFormat, "4567"),
 			lost: true, wantErr: "from another state"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -42,7 +42,7 @@ func (s *Stack) unprotect(ctx context.Context, st state) (state, error) {
 	if err != nil {
 		return nil, fmt.Errorf("removing the protection from stack %s: %w", s.name, err)
 	}
-	return s.export(ctx)
+	return s.exportState(ctx)
 }
 
 // previewResult is the output of `pulumi preview --json`.

@@ -23,21 +23,21 @@ func TestAFlagDoesNotLiftTheProtection(t *testing.T) {
 func TestDestroyNeedsProtectFalseInTheStackFile(t *testing.T) {
 	// Each key is the content of the stack file. "flase" is misspelled on purpose: an invalid value must not
 	// lift the protection.
-	for file, wantRefusal := range map[string]bool{
+	for stackFileText, wantRefusal := range map[string]bool{
 		"config: {}": true, "config: {warren:protect: true}": true, "config: {warren:protect: flase}": true,
 		"config: {warren:protect: false}": false, "config: {protect: false}": false,
 	} {
 		p := newProject(t, protectedState)
-		p.write("Pulumi.dev.yaml", file)
+		p.write("Pulumi.dev.yaml", stackFileText)
 		s, _ := p.open("dev")
 		state := p.state(s)
 		_, err := s.unprotect(t.Context(), state)
 		if wantRefusal {
-			assert.ErrorContains(t, err, "write `warren:protect: false` into Pulumi.dev.yaml", file)
-			assert.NotContains(t, p.calls(), "unprotect", file)
+			assert.ErrorContains(t, err, "write `warren:protect: false` into Pulumi.dev.yaml", stackFileText)
+			assert.NotContains(t, p.calls(), "unprotect", stackFileText)
 		} else {
-			assert.NoError(t, err, file)
-			assert.Contains(t, p.calls(), "state unprotect --yes --stack dev guard\n", file)
+			assert.NoError(t, err, stackFileText)
+			assert.Contains(t, p.calls(), "state unprotect --yes --stack dev guard\n", stackFileText)
 		}
 	}
 }

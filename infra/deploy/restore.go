@@ -147,7 +147,7 @@ func (t *RestoreTarget) Prepare(
 // Clear records that a restore has started, and removes the stack's containers and volumes. It changes
 // nothing if the new data directories cannot be created.
 func (t *RestoreTarget) Clear(ctx context.Context) error {
-	if err := checkDirectories(ctx, t.cluster, t.engines); err != nil {
+	if err := checkDirectoriesForRestore(ctx, t.cluster, t.engines); err != nil {
 		return err
 	}
 	if err := t.stack.writeRestoreRecord(t.record); err != nil {
@@ -274,7 +274,7 @@ func (r restoreRecord) canDeploy(archiveID string, nodes []string, volumes []nod
 			return false
 		}
 	}
-	deployed := slices.ContainsFunc(volumes, func(v nodeVolume) bool { return v.deployed })
+	deployed := slices.ContainsFunc(volumes, func(v nodeVolume) bool { return v.engineHasNodes })
 	return deployed || now.Before(r.DeployBy)
 }
 
@@ -311,13 +311,13 @@ func (s *Stack) checkHosts(ctx context.Context) error {
 type nodeVolume struct {
 	// node is the name of the node that the volume belongs to.
 	node string
-	// engine is the address of the Docker engine that has the volume.
-	engine string
+	// engineAddress is the address of the Docker engine that has the volume.
+	engineAddress string
 	// archiveID identifies the archive that the volume was restored from. It is empty if the volume was not
 	// created by a restore.
 	archiveID string
-	// deployed reports whether the engine has any node containers of the stack.
-	deployed bool
+	// engineHasNodes reports whether the engine has any node containers of the stack.
+	engineHasNodes bool
 }
 
 // nodeVolumes lists the volumes of the stack's nodes on the engines.
@@ -335,10 +335,10 @@ func (s *Stack) nodeVolumes(ctx context.Context, engines engine.Group) ([]nodeVo
 		}
 		for _, v := range volumes {
 			result = append(result, nodeVolume{
-				node:      v.Labels[topology.LabelNode],
-				engine:    docker.DaemonHost(),
-				archiveID: v.Labels[topology.LabelArchive],
-				deployed:  len(containers) > 0,
+				node:           v.Labels[topology.LabelNode],
+				engineAddress:  docker.DaemonHost(),
+				archiveID:      v.Labels[topology.LabelArchive],
+				engineHasNodes: len(containers) > 0,
 			})
 		}
 	}
@@ -375,17 +375,17 @@ func (s *Stack) savedSecrets(stackFiles map[string][]byte) (map[string]string, e
 // has been deployed on it.
 func (s *Stack) checkVolumes(volumes []nodeVolume, replace []string, resuming bool) error {
 	for _, v := range volumes {
-		isUnfinished := resuming && v.archiveID != "" && !v.deployed
+		isUnfinished := resuming && v.archiveID != "" && !v.engineHasNodes
 		if slices.Contains(replace, v.node) || isUnfinished {
 			continue
 		}
 		if len(replace) > 0 {
 			return fmt.Errorf("%s was considered lost, but has data on the engine at %s. Nothing was changed: check "+
-				"whether the cluster is serving clients again", v.node, v.engine)
+				"whether the cluster is serving clients again", v.node, v.engineAddress)
 		}
 		return fmt.Errorf("stack %s has data on the engine at %s, and nothing was changed. To restore messages "+
 			"into it, name their queues with --queue. To replace it, delete it first with `warren down`", s.name,
-			v.engine)
+			v.engineAddress)
 	}
 	return nil
 }
@@ -394,7 +394,7 @@ func (s *Stack) checkVolumes(volumes []nodeVolume, replace []string, resuming bo
 // deployment, which may no longer be in the stack file. It also returns an error if Pulumi's state shows a
 // deployed cluster.
 func (s *Stack) checkEmpty(ctx context.Context, volumes []nodeVolume, replace []string, resuming bool) error {
-	st, err := s.export(ctx)
+	st, err := s.exportState(ctx)
 	if err != nil && !errors.Is(err, errNoStack) {
 		return err
 	}
@@ -442,7 +442,7 @@ func (s *Stack) removeFromEngines(ctx context.Context, engines engine.Group, ima
 				continue
 			}
 			host := datadir.Host{Docker: docker, Image: image, Owner: v.Labels[topology.LabelOwner]}
-			if err := deleteDirectoriesOf(ctx, host, v.Name); err != nil {
+			if err := deleteDirectoriesOfVolume(ctx, host, v.Name); err != nil {
 				return err // Keep the volume, because it is the only record of the directories.
 			}
 		}
@@ -483,7 +483,7 @@ func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[str
 		return err
 	}
 
-	st, err := s.export(ctx)
+	st, err := s.exportState(ctx)
 	if err != nil {
 		return err
 	}

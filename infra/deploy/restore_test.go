@@ -15,7 +15,7 @@ func TestVolumesThatWereFilledLongAgoAreFilledAgain(t *testing.T) {
 	nodes := []string{"rabbit1"}
 	record := restoreRecord{Archive: "A", DeployBy: now}
 	filled := []nodeVolume{{node: "rabbit1", archiveID: "A"}}
-	deployed := []nodeVolume{{node: "rabbit1", archiveID: "A", deployed: true}}
+	deployed := []nodeVolume{{node: "rabbit1", archiveID: "A", engineHasNodes: true}}
 	before := now.Add(-time.Second)
 	after := now.Add(time.Second)
 

@@ -27,9 +27,9 @@ type settings struct {
 	standalone bool
 	// values contains the unencrypted settings of the stack file, by full keys such as "warren:image".
 	values map[string]string
-	// engineHidden reports whether docker:host may be set although it is not in values. That is the case if it
-	// is encrypted, or is set in a Pulumi environment or in Pulumi.yaml.
-	engineHidden bool
+	// engineMayBeSetElsewhere reports whether docker:host may be set although it is not in values. That is the
+	// case if it is encrypted, or is set in a Pulumi environment or in Pulumi.yaml.
+	engineMayBeSetElsewhere bool
 }
 
 // engineKey is the setting that contains the address of the Docker engine.
@@ -50,7 +50,7 @@ func readSettings(root, stack string, overrides []string) (settings, error) {
 	s := settings{
 		project: pulumiProject.Name.String(), values: map[string]string{},
 		standalone: pulumiProject.Runtime.Name() == project.Runtime,
-		engineHidden: setInProject || file.Environment != nil ||
+		engineMayBeSetElsewhere: setInProject || file.Environment != nil ||
 			file.Config[config.MustParseKey(engineKey)].Secure(),
 	}
 	for key, value := range file.Config {

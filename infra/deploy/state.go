@@ -141,9 +141,9 @@ func (st state) hasVolumes() bool {
 	})
 }
 
-// export reads the stack's state. A caller that acts on the pending operations must make sure that the
+// exportState reads the stack's state. A caller that acts on the pending operations must make sure that the
 // stack is not locked, because the pending operations of an active run disappear when that run finishes.
-func (s *Stack) export(ctx context.Context) (st state, err error) {
+func (s *Stack) exportState(ctx context.Context) (st state, err error) {
 	text, err := s.pulumi(ctx, s.workDir, nil, "stack", "export", "--stack", s.name)
 	if err == nil {
 		st, err = parseState(text)
@@ -162,7 +162,7 @@ const manifestField = "manifest"
 // copy was exported, because the import would discard the resources that another run has recorded. Pulumi
 // checks the integrity of the new state, and drops its pending operations.
 func (s *Stack) importState(ctx context.Context, st state) error {
-	current, err := s.export(ctx)
+	current, err := s.exportState(ctx)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func (s *Stack) importState(ctx context.Context, st state) error {
 	if err != nil {
 		return err
 	}
-	current, err = s.export(ctx)
+	current, err = s.exportState(ctx)
 	if err != nil {
 		return err
 	}

@@ -102,7 +102,7 @@ func PlanUnpack(
 			return nil, err
 		}
 	}
-	if err := u.findMissing(files); err != nil {
+	if err := u.addMissingFiles(files); err != nil {
 		return nil, err
 	}
 	if _, isNew := u.contents[projectFile]; isNew {
@@ -193,8 +193,8 @@ func ruleFilesIn(file []byte) []string {
 	return names
 }
 
-// findMissing adds the files that the project does not contain to the plan.
-func (u *UnpackPlan) findMissing(files map[string][]byte) error {
+// addMissingFiles adds the files that the project does not contain to the plan.
+func (u *UnpackPlan) addMissingFiles(files map[string][]byte) error {
 	root, err := os.OpenRoot(u.Root)
 	if err != nil {
 		return err
@@ -227,11 +227,12 @@ func (u *UnpackPlan) addRisk(format string, args ...any) {
 }
 
 var (
-	// projectName matches the valid names of a Pulumi project, except for names that consist only of dots.
-	projectName = regexp.MustCompile(`^[A-Za-z0-9_.-]*[A-Za-z0-9_-][A-Za-z0-9_.-]*$`)
-	// defaultBackend matches the state directory that `warren init` chooses, in the home directory of any
+	// projectNamePattern matches the valid names of a Pulumi project, except for names that consist only of
+	// dots.
+	projectNamePattern = regexp.MustCompile(`^[A-Za-z0-9_.-]*[A-Za-z0-9_-][A-Za-z0-9_.-]*$`)
+	// defaultBackendPattern matches the state directory that `warren init` chooses, in the home directory of any
 	// user.
-	defaultBackend = regexp.MustCompile(`^file:///(?:.*/)?\.warren/([A-Za-z0-9_.-]+-[a-z0-9]+)$`)
+	defaultBackendPattern = regexp.MustCompile(`^file:///(?:.*/)?\.warren/([A-Za-z0-9_.-]+-[a-z0-9]+)$`)
 )
 
 // reviewProject checks the archive's Pulumi.yaml. If that file has the default state directory in some
@@ -239,7 +240,7 @@ var (
 // because the caller puts the file name in front of it.
 func (u *UnpackPlan) reviewProject(archived project.File) error {
 	backend := archived.Backend.URL
-	match := defaultBackend.FindStringSubmatch(backend)
+	match := defaultBackendPattern.FindStringSubmatch(backend)
 	if match != nil {
 		localBackend := (&url.URL{Scheme: "file", Path: filepath.Join(project.Home(), match[1])}).String()
 		u.contents[projectFile] = bytes.ReplaceAll(u.contents[projectFile], []byte(backend), []byte(localBackend))
@@ -249,7 +250,7 @@ func (u *UnpackPlan) reviewProject(archived project.File) error {
 	if err := yaml.Unmarshal(u.contents[projectFile], &keys); err != nil {
 		return fmt.Errorf("is invalid: %q", err.Error())
 	}
-	if !projectName.MatchString(archived.Name) {
+	if !projectNamePattern.MatchString(archived.Name) {
 		return errors.New("has an invalid name")
 	}
 	expected := map[string]any{
@@ -274,10 +275,10 @@ func (u *UnpackPlan) reviewProject(archived project.File) error {
 }
 
 var (
-	// settingKey matches a key in a stack file, and captures its optional namespace and its name.
-	settingKey = regexp.MustCompile(`^(?:([A-Za-z0-9_.][A-Za-z0-9_.-]*):)?([A-Za-z][A-Za-z0-9]*)$`)
-	// builtImage matches the images that images/build creates.
-	builtImage = regexp.MustCompile(`^` + topology.ImagePrefix + `[a-z]+:[0-9][0-9.]*$`)
+	// settingKeyPattern matches a key in a stack file, and captures its optional namespace and its name.
+	settingKeyPattern = regexp.MustCompile(`^(?:([A-Za-z0-9_.][A-Za-z0-9_.-]*):)?([A-Za-z][A-Za-z0-9]*)$`)
+	// builtImagePattern matches the images that images/build creates.
+	builtImagePattern = regexp.MustCompile(`^` + topology.ImagePrefix + `[a-z]+:[0-9][0-9.]*$`)
 	// riskySettings lists the settings that add code to the containers, write to the host, or make the engine
 	// connect to other machines.
 	riskySettings = []string{
@@ -322,7 +323,7 @@ func (u *UnpackPlan) reviewStack(
 		return nil
 	}
 	for _, image := range u.Images {
-		if !topology.IsOfficialImage(image) && !builtImage.MatchString(image) {
+		if !topology.IsOfficialImage(image) && !builtImagePattern.MatchString(image) {
 			u.addRisk("It runs the image %q, which is not an official one.", image)
 		}
 	}
@@ -425,7 +426,7 @@ func parseStackFile(p project.File, text []byte, isNew bool) (s settings, risks 
 	}
 	s = settings{project: p.Name, standalone: p.IsStandalone(), values: map[string]string{}}
 	for _, key := range slices.Sorted(maps.Keys(file.Config)) {
-		match := settingKey.FindStringSubmatch(key)
+		match := settingKeyPattern.FindStringSubmatch(key)
 		var namespace, name string
 		if match != nil {
 			namespace, name = match[1], match[2]

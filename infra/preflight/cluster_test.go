@@ -35,9 +35,9 @@ func TestPortsBetweenHosts(t *testing.T) {
 	}
 	cluster, err := stackconfig.New("ports", topology.Config{Hosts: hosts})
 	require.NoError(t, err)
-	docker, err := engine.ConnectAll(cluster, func(string) string { return "" })
+	engines, err := engine.ConnectAll(cluster, func(string) string { return "" })
 	require.NoError(t, err)
-	machines, _, unreachableProblems := inspectHosts(t.Context(), docker)
+	machines, _, unreachableProblems := inspectHosts(t.Context(), engines)
 	require.Empty(t, unreachableProblems)
 	problems, err := firewallProblems(t.Context(), machines, cluster)
 	require.NoError(t, err)
@@ -53,7 +53,7 @@ func TestPortsBetweenHosts(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, []string{"host h2 cannot be reached at " + hosts[1].Address +
 		" from host h1, port 25672: open these ports between the hosts"}, problems)
-	leftovers, err := docker[0].Containers(t.Context(), nil)
+	leftovers, err := engines[0].Containers(t.Context(), nil)
 	require.NoError(t, err)
 	assert.Empty(t, leftovers, "the probe containers must be removed")
 }

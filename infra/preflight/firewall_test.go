@@ -25,8 +25,8 @@ func TestDescribeUnreachablePorts(t *testing.T) {
 	newHosts := []engine.HostPorts{
 		host("h1", "192.0.2.1", false), host("h2", "192.0.2.2", false), host("h3", "192.0.2.3", false),
 	}
-	all := []string{"h1", "h2", "h3"}
-	assert.Empty(t, describeUnreachablePorts(newHosts, nil, all))
+	allHostNames := []string{"h1", "h2", "h3"}
+	assert.Empty(t, describeUnreachablePorts(newHosts, nil, allHostNames))
 	assert.Equal(t, []string{
 		"host h1 cannot be reached at 192.0.2.1 from host h2 and host h3, port 4369, 25672: open these ports " +
 			"between the hosts",
@@ -34,18 +34,18 @@ func TestDescribeUnreachablePorts(t *testing.T) {
 	}, describeUnreachablePorts(newHosts, []engine.UnreachablePort{
 		{From: "h3", To: "h1", Port: 25672}, {From: "h2", To: "h1", Port: 25672},
 		{From: "h2", To: "h1", Port: 4369}, {From: "h3", To: "h1", Port: 4369}, {From: "h1", To: "h3", Port: 5672},
-	}, all))
+	}, allHostNames))
 
 	oneNewHost := []engine.HostPorts{host("h1", "192.0.2.1", true), host("h2", "192.0.2.2", true), newHosts[2]}
 	assert.Empty(t, describeUnreachablePorts(oneNewHost, []engine.UnreachablePort{
 		{From: "h2", To: "h1", Port: 25672}, {From: "h3", To: "h1", Port: 25672},
-	}, all), "if no host reaches the port, the node is down")
+	}, allHostNames), "if no host reaches the port, the node is down")
 	assert.Len(t, describeUnreachablePorts(oneNewHost,
-		[]engine.UnreachablePort{{From: "h3", To: "h1", Port: 25672}}, all), 1,
+		[]engine.UnreachablePort{{From: "h3", To: "h1", Port: 25672}}, allHostNames), 1,
 		"the port is blocked, because another host reaches it")
 	assert.Len(t, describeUnreachablePorts(oneNewHost, []engine.UnreachablePort{
 		{From: "h1", To: "h3", Port: 25672}, {From: "h2", To: "h3", Port: 25672},
-	}, all), 1, "the port is blocked, because the probe listens on it")
+	}, allHostNames), 1, "the port is blocked, because the probe listens on it")
 }
 
 // A running stack publishes the stream replication ports, but nothing listens on them while there are no

@@ -84,7 +84,7 @@ func (s *LiveState) SettingsHaveRun(cluster *topology.Cluster, host, id string) 
 func (s *LiveState) generation(key ObjectKey, increment bool) string {
 	c := s.Containers[key]
 	if c.ID == "" {
-		return cmp.Or(s.renewal(key.Host, false), "1")
+		return cmp.Or(s.renewalTokenFor(key.Host, false), "1")
 	}
 	var last int
 	_, _ = fmt.Sscan(c.Generation, &last) // A missing label counts as 0.

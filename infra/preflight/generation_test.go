@@ -43,9 +43,9 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 	join := ObjectKey{"", cluster.JoinJobName(cluster.Nodes[0])}
 	reconcile := ObjectKey{"", cluster.ReconcileJobName()}
 	healthy := func() *LiveState {
-		done := Container{ID: "id", Generation: "3", Succeeded: true}
+		succeededJob := Container{ID: "id", Generation: "3", Succeeded: true}
 		live := &LiveState{
-			Containers: map[ObjectKey]Container{join: done, reconcile: done}, Last: LastDeployment{},
+			Containers: map[ObjectKey]Container{join: succeededJob, reconcile: succeededJob}, Last: LastDeployment{},
 			inventory: inventory{networks: map[ObjectKey]bool{{"", cluster.NetworkName()}: true}, renewalToken: "99"},
 			Observed:  plan.State{ClusterID: "c", QueuesKnown: true, LostReplicasKnown: true},
 		}

@@ -28,8 +28,8 @@ func Reachable(
 	if !last.Deployed {
 		// A first deployment needs all hosts. Also report the problems of the reachable hosts. The images have
 		// not been pulled yet, so some checks may not run, but the next attempt repeats them.
-		others, _, _ := machineProblems(ctx, machines, cluster, &LiveState{})
-		return nil, nil, &Error{append(problems, others...)}
+		otherProblems, _, _ := machineProblems(ctx, machines, cluster, &LiveState{})
+		return nil, nil, &Error{append(problems, otherProblems...)}
 	}
 	if err := checkSameNodes(cluster, last, unreachable); err != nil {
 		return nil, nil, &Error{append(problems, err.Error())}
@@ -131,10 +131,10 @@ func checkMajorityLeft(last LastDeployment, lost []string) error {
 func checkSwitchedOff(ctx context.Context, removed, kept []topology.Host, lost []string) error {
 	// If half or more of the kept hosts do not respond either, this machine's network is the more likely
 	// cause.
-	if others := Unreachable(ctx, kept); 2*len(others) >= len(kept) {
+	if unreachableKept := Unreachable(ctx, kept); 2*len(unreachableKept) >= len(kept) {
 		return fmt.Errorf("host %s is no longer in warren:hosts, and does not answer. Neither does host %s. "+
 			"Check the network between this machine and the hosts, then run the same command again",
-			strings.Join(lost, " and host "), strings.Join(others, " and host "))
+			strings.Join(lost, " and host "), strings.Join(unreachableKept, " and host "))
 	}
 	for _, h := range removed {
 		if slices.Contains(lost, h.Name) && engineListens(ctx, h) {
@@ -245,9 +245,10 @@ func CheckHostChanges(
 func swappedHosts(cluster *topology.Cluster, last LastDeployment) (pairs [][2]string) {
 	for _, current := range cluster.Hosts {
 		for _, previous := range last.Hosts {
-			existed := slices.ContainsFunc(last.Hosts, func(h topology.Host) bool { return h.Name == current.Name })
+			nameExistedBefore := slices.ContainsFunc(last.Hosts,
+				func(h topology.Host) bool { return h.Name == current.Name })
 			sameMachine := previous.Engine == current.Engine || previous.Address == current.Address
-			if existed && previous.Name != current.Name && sameMachine {
+			if nameExistedBefore && previous.Name != current.Name && sameMachine {
 				pairs = append(pairs, [2]string{current.Name, previous.Name})
 			}
 		}
@@ -263,8 +264,9 @@ func newNameOf(
 	identify engineIDFunc,
 ) string {
 	for _, h := range cluster.Hosts {
-		existed := slices.ContainsFunc(last.Hosts, func(old topology.Host) bool { return old.Name == h.Name })
-		if existed || h.Address != removed.Address {
+		nameExistedBefore := slices.ContainsFunc(last.Hosts,
+			func(old topology.Host) bool { return old.Name == h.Name })
+		if nameExistedBefore || h.Address != removed.Address {
 			continue
 		}
 		if otherID, err := identify(ctx, h); err == nil && otherID == id {

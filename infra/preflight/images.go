@@ -45,8 +45,8 @@ func PullImages(
 	// Also run the checks that need no image, so that further problems are reported at once. The checks that
 	// need an image run in the next attempt.
 	machines, _, _ := inspectHosts(ctx, docker)
-	others, _, _ := machineProblems(ctx, machines, cluster, &LiveState{})
-	return &Error{append(pullProblems, others...)}
+	otherProblems, _, _ := machineProblems(ctx, machines, cluster, &LiveState{})
+	return &Error{append(pullProblems, otherProblems...)}
 }
 
 func pullOnHost(
@@ -75,17 +75,17 @@ func pullOnHost(
 // host name, and the problems get no prefix.
 func mergeProblems(docker engine.Group, byHost [][]string) []string {
 	var distinct []string
-	hosts := map[string][]string{}
+	hostsByProblem := map[string][]string{}
 	for i, problems := range byHost {
 		for _, problem := range problems {
-			if len(hosts[problem]) == 0 {
+			if len(hostsByProblem[problem]) == 0 {
 				distinct = append(distinct, problem)
 			}
-			hosts[problem] = append(hosts[problem], docker[i].Host)
+			hostsByProblem[problem] = append(hostsByProblem[problem], docker[i].Host)
 		}
 	}
 	for i, problem := range distinct {
-		if names := hosts[problem]; names[0] != "" {
+		if names := hostsByProblem[problem]; names[0] != "" {
 			distinct[i] = "host " + strings.Join(names, ", host ") + ": " + problem
 		}
 	}

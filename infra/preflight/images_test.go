@@ -55,9 +55,9 @@ func TestOtherEnginesAreRefusedByName(t *testing.T) {
 	for component, refusal := range map[string]string{
 		"Podman Engine": "is Podman 5.8.0", "rootlesskit": "is rootless Docker",
 	} {
-		version := fmt.Sprintf(`{"Components": [{"Name": %q, "Version": "5.8.0"}]}`, component)
+		versionResponse := fmt.Sprintf(`{"Components": [{"Name": %q, "Version": "5.8.0"}]}`, component)
 		docker := &enginetest.Fake{Handlers: map[string]http.HandlerFunc{"GET " +
-			"/version": enginetest.RespondJSON(version)}}
+			"/version": enginetest.RespondJSON(versionResponse)}}
 		assert.ErrorContains(t, PullImages(t.Context(), docker.Group(), cluster, nil), refusal)
 	}
 }

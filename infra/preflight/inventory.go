@@ -136,7 +136,7 @@ func (s *LiveState) InUse(host, name string) bool {
 // VolumeRenewal returns the renewal token for a volume. It is empty if the volume exists or was never
 // created.
 func (s *LiveState) VolumeRenewal(host, name string) string {
-	return s.renewal(host, s.volumes[ObjectKey{host, name}])
+	return s.renewalTokenFor(host, s.volumes[ObjectKey{host, name}])
 }
 
 // NetworkRenewal is like VolumeRenewal for a network, with one exception. If a stack runs on a single
@@ -147,20 +147,20 @@ func (s *LiveState) NetworkRenewal(host, name, owner string) string {
 	if host == "" && !s.hasResourcesOf(owner) && !s.lossConfirmed {
 		return ""
 	}
-	return s.renewal(host, s.networks[ObjectKey{host, name}])
+	return s.renewalTokenFor(host, s.networks[ObjectKey{host, name}])
 }
 
 // ImageRenewal is like VolumeRenewal for an image.
 func (s *LiveState) ImageRenewal(host, reference string) string {
 	_, exists := s.images[ObjectKey{host, reference}]
-	return s.renewal(host, exists)
+	return s.renewalTokenFor(host, exists)
 }
 
-// renewal returns the renewal token for an object on a host, or an empty string if the object must not be
-// recreated. As long as the stack has never been deployed completely, the state is either empty or contains
-// what an interrupted deployment created. In that case, missing objects are renewed only if the operator
-// has confirmed that the cluster is lost.
-func (s *LiveState) renewal(host string, exists bool) string {
+// renewalTokenFor returns the renewal token for an object on a host, or an empty string if the object must
+// not be recreated. As long as the stack has never been deployed completely, the state is either empty or
+// contains what an interrupted deployment created. In that case, missing objects are renewed only if the
+// operator has confirmed that the cluster is lost.
+func (s *LiveState) renewalTokenFor(host string, exists bool) string {
 	if exists || s.IsUnreachable(host) || !s.Last.Deployed && !s.lossConfirmed {
 		return ""
 	}

@@ -44,15 +44,15 @@ type LastDeployment struct {
 // ReadLastDeployment reads the last deployment of the named cluster from the Pulumi state of the current
 // stack. It returns an error if the cluster was deployed by a development build that predates Warren's
 // first release.
-func ReadLastDeployment(ctx *pulumi.Context, cluster string) (LastDeployment, error) {
-	types, err := readTypes(ctx)
+func ReadLastDeployment(ctx *pulumi.Context, clusterName string) (LastDeployment, error) {
+	resources, err := readTypes(ctx)
 	if err != nil {
 		return LastDeployment{}, err
 	}
 	// The outputs are normally found on the cluster component. The stack's root resource is searched as well,
 	// so that a stack that only has its outputs there is not mistaken for a new one.
 	for _, wanted := range []string{topology.ClusterType, "pulumi:pulumi:Stack"} {
-		for urn, r := range types {
+		for urn, r := range resources {
 			if r.Type != wanted {
 				continue
 			}
@@ -60,7 +60,7 @@ func ReadLastDeployment(ctx *pulumi.Context, cluster string) (LastDeployment, er
 			if err != nil {
 				return LastDeployment{}, err
 			}
-			if outputs["stack"] != cluster {
+			if outputs["stack"] != clusterName {
 				continue
 			}
 			last := ParseLastDeployment(outputs)
@@ -69,7 +69,7 @@ func ReadLastDeployment(ctx *pulumi.Context, cluster string) (LastDeployment, er
 					"version cannot update it without risking its volumes. The cluster was not changed. Either keep "+
 					"using the "+
 					"build that deployed it, or deploy a new stack and move the messages there with `warren migrate`",
-					cluster)
+					clusterName)
 			}
 			return last, nil
 		}
@@ -89,20 +89,20 @@ func hasReleasedFormat(outputs map[string]any) bool {
 
 // InState reports whether the current stack's Pulumi state contains the resource with the given URN.
 func InState(ctx *pulumi.Context, urn pulumi.URN) (bool, error) {
-	types, err := readTypes(ctx)
-	_, exists := types[string(urn)]
+	resources, err := readTypes(ctx)
+	_, exists := resources[string(urn)]
 	return exists, err
 }
 
 // ReadStashes returns the values of stashes, keyed by name. A stash is a Pulumi resource that only stores a
 // value in the state. A stash is read only if wanted returns true for its name.
 func ReadStashes(ctx *pulumi.Context, wanted func(name string) bool) (map[string]string, error) {
-	types, err := readTypes(ctx)
+	resources, err := readTypes(ctx)
 	if err != nil {
 		return nil, err
 	}
 	values := map[string]string{}
-	for urn, r := range types {
+	for urn, r := range resources {
 		if r.Type != "pulumi:index:Stash" {
 			continue
 		}

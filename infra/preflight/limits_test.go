@@ -130,9 +130,9 @@ func TestNameConflictsAreRefused(t *testing.T) {
 	err := runPreflight(t, docker, topology.Config{Nodes: topology.NodesConfig{
 		List: []topology.Node{{Name: "x-rabbit1"}, {Name: "x-rabbit2"}, {Name: "x-rabbit3"}},
 	}})
-	var problems *Error
-	assert.ErrorAs(t, err, &problems)
-	assert.Len(t, problems.Problems, 3)
+	var preflightErr *Error
+	assert.ErrorAs(t, err, &preflightErr)
+	assert.Len(t, preflightErr.Problems, 3)
 	for _, want := range []string{
 		"the container warren-test-x-rabbit1 belongs to stack test-x, but node x-rabbit1 of stack test needs " +
 			"that name",

@@ -228,16 +228,16 @@ func clockProblems(machines []machine) []string {
 	if len(machines) < 2 {
 		return nil
 	}
-	slowest := slices.MinFunc(machines,
+	furthestBehind := slices.MinFunc(machines,
 		func(m, b machine) int { return int(m.clockOffset.to - b.clockOffset.to) })
 	var problems []string
 	for _, m := range machines {
-		if skew := m.clockOffset.from - slowest.clockOffset.to; skew > maxClockSkew {
+		if skew := m.clockOffset.from - furthestBehind.clockOffset.to; skew > maxClockSkew {
 			problems = append(problems,
 				fmt.Sprintf("the clock of host %s is at least %s ahead of the clock of host %s: "+
 					"synchronize both with a time server, for example using chrony", m.Host,
 					skew.Round(100*time.Millisecond),
-					slowest.Host))
+					furthestBehind.Host))
 		}
 	}
 	return problems
@@ -270,9 +270,9 @@ func (m machine) openFileLimit(
 const (
 	// idleNodeMemory is the memory that an idle node without a memory limit uses, in bytes.
 	idleNodeMemory = 256 << 20
-	// nodeDisk is the disk space in bytes that a node uses before it has any messages, for logs, metadata and
-	// preallocated write-ahead logs.
-	nodeDisk = 128 << 20
+	// emptyNodeDiskUsage is the disk space in bytes that a node uses before it has any messages, for logs,
+	// metadata and preallocated write-ahead logs.
+	emptyNodeDiskUsage = 128 << 20
 )
 
 // memoryProblems checks that a host has enough memory for its nodes, load balancer and monitoring.
@@ -280,9 +280,9 @@ func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []
 	perNode := max(cluster.MemoryLimit.Bytes(), idleNodeMemory)
 	nodes := countNodes(cluster, host)
 	need := int64(nodes) * perNode
-	memoryUsers := fmt.Sprintf("%d nodes of %s", nodes, gibibytes(perNode))
+	memoryUsers := fmt.Sprintf("%d nodes of %s", nodes, formatGiB(perNode))
 	if nodes == 1 {
-		memoryUsers = "a node of " + gibibytes(perNode)
+		memoryUsers = "a node of " + formatGiB(perNode)
 	}
 	if slices.Contains(cluster.LoadBalancerHosts, host) {
 		need += cluster.LoadBalancerMemory()
@@ -296,7 +296,7 @@ func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []
 		return nil
 	}
 	return []string{fmt.Sprintf("%s would need %s of memory, but the machine has only %s: lower "+
-		"warren:memoryLimit or warren:nodes", memoryUsers, gibibytes(need), gibibytes(info.MemTotal))}
+		"warren:memoryLimit or warren:nodes", memoryUsers, formatGiB(need), formatGiB(info.MemTotal))}
 }
 
 // freeDisk returns the number of free bytes on the disk where the engine stores its volumes.
@@ -327,13 +327,13 @@ func (m machine) diskProblems(ctx context.Context, cluster *topology.Cluster) ([
 
 // neededDisk returns how many bytes must be free for the nodes of a host.
 func neededDisk(cluster *topology.Cluster, host string) int64 {
-	return cluster.DiskFreeLimit.Bytes() + int64(countNodes(cluster, host))*nodeDisk
+	return cluster.DiskFreeLimit.Bytes() + int64(countNodes(cluster, host))*emptyNodeDiskUsage
 }
 
 func diskProblem(cluster *topology.Cluster, location string, free, need int64) string {
 	return fmt.Sprintf("%s has %s of free disk space, but the stack needs %s. Its nodes block publishers "+
 		"when free space is below warren:diskFreeLimit (%s): free some space, or lower that limit",
-		location, gibibytes(free), gibibytes(need), gibibytes(cluster.DiskFreeLimit.Bytes()))
+		location, formatGiB(free), formatGiB(need), formatGiB(cluster.DiskFreeLimit.Bytes()))
 }
 
-func gibibytes(bytes int64) string { return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30)) }
+func formatGiB(bytes int64) string { return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30)) }

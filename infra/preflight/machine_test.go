@@ -48,12 +48,12 @@ func TestPreflightOfHostsPasses(t *testing.T) {
 func TestPreflightNamesAllHostsThatDoNotAnswer(t *testing.T) {
 	err := checkHosts(t, &enginetest.Fake{DialError: errors.New("refused")}, &enginetest.Fake{},
 		&enginetest.Fake{DialError: errors.New("no route")})
-	var problems *Error
-	require.ErrorAs(t, err, &problems)
-	require.Len(t, problems.Problems, 2)
+	var preflightErr *Error
+	require.ErrorAs(t, err, &preflightErr)
+	require.Len(t, preflightErr.Problems, 2)
 	const remedy = `\): start it, or correct warren:hosts$`
-	assert.Regexp(t, `^the engine of host h1 does not answer \(.*refused`+remedy, problems.Problems[0])
-	assert.Regexp(t, `^the engine of host h3 does not answer \(.*no route`+remedy, problems.Problems[1])
+	assert.Regexp(t, `^the engine of host h1 does not answer \(.*refused`+remedy, preflightErr.Problems[0])
+	assert.Regexp(t, `^the engine of host h3 does not answer \(.*no route`+remedy, preflightErr.Problems[1])
 }
 
 func TestPreflightChecksEveryHost(t *testing.T) {
@@ -66,12 +66,12 @@ func TestPreflightChecksEveryHost(t *testing.T) {
 			Names: []string{"/other"},
 			Ports: []container.PortSummary{{IP: netip.IPv4Unspecified(), PublicPort: 25672}},
 		}}})
-	var problems *Error
-	require.ErrorAs(t, err, &problems)
-	require.Len(t, problems.Problems, 2)
-	assert.Contains(t, problems.Problems[0],
+	var preflightErr *Error
+	require.ErrorAs(t, err, &preflightErr)
+	require.Len(t, preflightErr.Problems, 2)
+	assert.Contains(t, preflightErr.Problems[0],
 		"host h1: a node of 1.0 GiB and the load balancer would need 1.5 GiB")
-	assert.Contains(t, problems.Problems[1],
+	assert.Contains(t, preflightErr.Problems[1],
 		"host h3: port 25672 (rabbit3, for its peers) belongs to the container other: stop it, or give the host")
 }
 

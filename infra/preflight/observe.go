@@ -111,7 +111,8 @@ func Observe(
 // observeFrom is like Observe, but queries the agent of the given node first, because only that agent can
 // show which peers are reachable from the node's host. If the node's name is empty, no agent is preferred.
 func observeFrom(
-	ctx context.Context, docker engine.Group, cluster *topology.Cluster, node string, last LastDeployment,
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, preferredNode string,
+	last LastDeployment,
 	unreachable []string,
 ) (*LiveState, error) {
 	live := &LiveState{
@@ -140,7 +141,7 @@ func observeFrom(
 	}
 	volumes = append(volumes, adoptable...)
 
-	live.Observed = queryAgents(ctx, engines, cluster, containers, node)
+	live.Observed = queryAgents(ctx, engines, cluster, containers, preferredNode)
 	addEngineFacts(&live.Observed, cluster, containers, volumes, unreachable)
 	for i := range live.Observed.Nodes {
 		n := &live.Observed.Nodes[i]

@@ -49,18 +49,18 @@ func (s *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
 
 // plan returns the planner's decision for a deployment. changes lists the nodes that the deployment is
 // known to replace. It returns an error if the planner refuses the deployment.
-func (s *LiveState) plan(cluster *topology.Cluster, changes ...plan.NodeName) (plan.Decision, error) {
-	view := s.Observed
-	view.Nodes = slices.Clone(view.Nodes)
+func (s *LiveState) plan(cluster *topology.Cluster, replacedNodes ...plan.NodeName) (plan.Decision, error) {
+	observed := s.Observed
+	observed.Nodes = slices.Clone(observed.Nodes)
 	// Make the nodes' cookies and owners unknown, so that the planner does not compare them (see Order).
-	for i := range view.Nodes {
-		view.Nodes[i].Cookie = plan.Maybe[string]{}
-		view.Nodes[i].Owner = plan.Maybe[string]{}
+	for i := range observed.Nodes {
+		observed.Nodes[i].Cookie = plan.Maybe[string]{}
+		observed.Nodes[i].Owner = plan.Maybe[string]{}
 	}
 	desired := Desired(cluster, "", "")
 	s.addHostChanges(cluster, &desired)
-	desired.ChangedNodes = slices.Concat(changes, desired.MovedNodes)
-	decision := plan.Plan(view, desired)
+	desired.ChangedNodes = slices.Concat(replacedNodes, desired.MovedNodes)
+	decision := plan.Plan(observed, desired)
 	if refusals := decisionProblems(decision); len(refusals) > 0 {
 		return decision, errors.New(strings.Join(refusals, "\n"))
 	}

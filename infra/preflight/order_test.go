@@ -41,12 +41,12 @@ func TestMissingObjectsAreRenewed(t *testing.T) {
 	deployed := LastDeployment{Deployed: true}
 	live, err := Observe(t.Context(), group, cluster, deployed, "h3")
 	require.NoError(t, err)
-	before := time.Now().Add(-time.Minute).Unix()
+	aMinuteAgo := time.Now().Add(-time.Minute).Unix()
 	assertRenewed := func(renewal string) {
 		t.Helper()
 		number, err := strconv.ParseInt(renewal, 10, 64)
 		require.NoError(t, err)
-		assert.Greater(t, number, before)
+		assert.Greater(t, number, aMinuteAgo)
 	}
 	// No object is named "none", and "0123" is an arbitrary owner.
 	assertRenewed(live.VolumeRenewal("h1", "none"))

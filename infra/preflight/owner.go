@@ -55,15 +55,15 @@ func (s *LiveState) withOwners(owner string) (view plan.State, foreign []string)
 		return view, nil
 	}
 	for _, r := range s.resources {
-		other := s.Last.foreignOwnerOf(r, owner)
-		if other == "" {
+		foreignOwner := s.Last.foreignOwnerOf(r, owner)
+		if foreignOwner == "" {
 			continue
 		}
 		i := slices.IndexFunc(view.Nodes, func(n plan.Node) bool {
 			return n.Name.Host() == r.labels[topology.LabelNode]
 		})
 		if i >= 0 {
-			view.Nodes[i].Owner = plan.Known(other)
+			view.Nodes[i].Owner = plan.Known(foreignOwner)
 		} else {
 			foreign = append(foreign, r.description)
 		}
@@ -105,7 +105,7 @@ func (s *LiveState) CheckEngine(
 		return nil
 	}
 	if len(s.resources) == 0 && !s.lossConfirmed {
-		return errStackNotFound(docker, cluster.Stack, "up")
+		return stackNotFoundError(docker, cluster.Stack, "up")
 	}
 	return fmt.Errorf("the Docker engine at %s does not have the network that Pulumi created for cluster %s. %s",
 		docker.DaemonHost(), cluster.Stack, wrongEngineAdvice)
@@ -148,13 +148,13 @@ func CheckMachine(ctx context.Context, docker *engine.Client, stack, owner, verb
 			"clone. Run this command on the machine where your own stack %[1]s runs. Only if that stack is lost, "+
 			"remove it from Pulumi with `warren pulumi stack rm %[1]s --force --preserve-config`", stack)
 	case len(labelSets) == 0 && !lost:
-		return errStackNotFound(docker, stack, verb)
+		return stackNotFoundError(docker, stack, verb)
 	}
 	return nil
 }
 
-// errStackNotFound returns the error for a deployed stack that has no resources on an engine.
-func errStackNotFound(docker *engine.Client, stack, verb string) error {
+// stackNotFoundError returns the error for a deployed stack that has no resources on an engine.
+func stackNotFoundError(docker *engine.Client, stack, verb string) error {
 	return fmt.Errorf("nothing of stack %s is on the Docker engine at %s, although it is in Pulumi's state. "+
 		"%s. Only if its containers and volumes are all lost, with their messages, run `warren %s --stack %[1]s "+
 		"--lost`, or run Pulumi with %[5]s=1", stack, docker.DaemonHost(), wrongEngineAdvice, verb,

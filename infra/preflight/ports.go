@@ -41,7 +41,7 @@ func hostPorts(cluster *topology.Cluster, host string) []hostPort {
 			ports = append(ports, hostPort{address, p.HostPort, n.Name + ", " + p.Purpose, true})
 		}
 		if host != "" {
-			for _, port := range cluster.HostPorts() {
+			for _, port := range cluster.InterHostPorts() {
 				ports = append(ports, hostPort{address, port, n.Name + ", for its peers", true})
 			}
 		}

@@ -62,9 +62,9 @@ func TestPreflightReportsAllProblemsAtOnce(t *testing.T) {
 			Ports: []container.PortSummary{{IP: netip.IPv4Unspecified(), PublicPort: 5673}},
 		}},
 	}, topology.Config{Image: "rabbitmq:4.3", MemoryLimit: "1GiB"})
-	var problems *Error
-	require.ErrorAs(t, err, &problems)
-	require.Len(t, problems.Problems, 2)
+	var preflightErr *Error
+	require.ErrorAs(t, err, &preflightErr)
+	require.Len(t, preflightErr.Problems, 2)
 	assert.ErrorContains(t, err, "3 nodes of 1.0 GiB and the load balancer would need 3.5 GiB of memory, "+
 		"but the machine has only 1.0 GiB")
 	assert.ErrorContains(t, err, "port 5673 (rabbit2, AMQP) belongs to the container other")
@@ -167,7 +167,8 @@ func TestPreflightRefusesWhatThePlannerRefuses(t *testing.T) {
 		"a downgrade": {topology.LabelSeries, "4.4", "4.4"},
 		"another Erlang cookie": {topology.LabelCookie,
 			topology.Secrets{ErlangCookie: "ANOTHER"}.CookieFingerprint(enginetest.Stack), "Erlang cookie"},
-		"a series that is skipped": {topology.LabelSeries, "4.0", "4.2"}, // The error names the series to upgrade to first.
+		// The error names the series to upgrade to first.
+		"a series that is skipped": {topology.LabelSeries, "4.0", "4.2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := enginetest.Nodes("healthy", "healthy", "healthy")

@@ -15,16 +15,17 @@ import (
 // promtool rejects any file, the error is a topology.Problems. If promtool cannot be run for a file, that
 // is noted in r.NotRun instead.
 func (r *Report) CheckRuleFiles(
-	ctx context.Context, docker engine.Group, cluster *topology.Cluster, contents []string,
+	ctx context.Context, reachable engine.Group, cluster *topology.Cluster, contents []string,
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	const path = "/rules.yml"
+	const pathInContainer = "/rules.yml"
 	var problems topology.Problems
 	for i, content := range contents {
 		name := cluster.Monitoring.RuleFiles[i]
-		result, err := monitoringEngine(docker, cluster).Probe(ctx, cluster.Monitoring.PrometheusImage,
-			[]string{"promtool", "check", "rules", path}, engine.File{Path: path, Content: content})
+		result, err := monitoringEngine(reachable, cluster).Probe(ctx, cluster.Monitoring.PrometheusImage,
+			[]string{"promtool", "check", "rules", pathInContainer},
+			engine.File{Path: pathInContainer, Content: content})
 		if err != nil {
 			r.NotRun = append(r.NotRun, notRunMessage("the rule file "+name, err))
 			continue
@@ -36,7 +37,7 @@ func (r *Report) CheckRuleFiles(
 		if !found {
 			reason = result.Output()
 		}
-		reason = strings.ReplaceAll(strings.Join(strings.Fields(reason), " "), path, name)
+		reason = strings.ReplaceAll(strings.Join(strings.Fields(reason), " "), pathInContainer, name)
 		problems.Add(fmt.Sprintf("monitoring.ruleFiles[%d]", i), "is rejected by Prometheus ("+reason+")",
 			"correct it: https://prometheus.io/docs/prometheus/latest/configuration/alerting_rules")
 	}

@@ -137,7 +137,7 @@ func (t ImageTest) run(ctx context.Context, images []string) (topology.SelfTest,
 
 // checkOTP returns an *Error if RabbitMQ does not support switching the existing nodes to the given major
 // version of Erlang/OTP.
-func (s *LiveState) checkOTP(ctx context.Context, t ImageTest, next int) error {
+func (s *LiveState) checkOTP(ctx context.Context, t ImageTest, newOTP int) error {
 	if !s.Last.Deployed {
 		return nil
 	}
@@ -145,10 +145,10 @@ func (s *LiveState) checkOTP(ctx context.Context, t ImageTest, next int) error {
 	if err != nil {
 		return err
 	}
-	refusal := func(cause error, current int) error {
+	refusal := func(cause error, currentOTP int) error {
 		return &Error{[]string{fmt.Sprintf("the nodes cannot be changed to the image %s: %v. Choose an image with "+
 			"OTP %d, or deploy a new stack and move the messages with `warren migrate`", t.Cluster.Image, cause,
-			current)}}
+			currentOTP)}}
 	}
 	// The last deployment recorded the OTP version of its image, but may have failed before any node ran that
 	// image. The images of the existing containers are therefore checked, and the recorded version is only
@@ -160,16 +160,16 @@ func (s *LiveState) checkOTP(ctx context.Context, t ImageTest, next int) error {
 			continue
 		}
 		checked = append(checked, image)
-		running, err := t.Test(ctx, t.Engines.On(key.Host), c.Image, series, func() {})
+		runningImageTest, err := t.Test(ctx, t.Engines.On(key.Host), c.Image, series, func() {})
 		if err != nil {
 			return fmt.Errorf("determining the version of Erlang/OTP that %s runs: %w", key.Name, err)
 		}
-		if err := topology.CheckOTPForRollingRestart(running.OTP, next, t.Cluster.Series); err != nil {
-			return refusal(err, running.OTP)
+		if err := topology.CheckOTPForRollingRestart(runningImageTest.OTP, newOTP, t.Cluster.Series); err != nil {
+			return refusal(err, runningImageTest.OTP)
 		}
 	}
 	if len(checked) == 0 && len(s.volumes) > 0 {
-		if err := topology.CheckOTPForData(s.Last.SelfTest.OTP, next); err != nil {
+		if err := topology.CheckOTPForData(s.Last.SelfTest.OTP, newOTP); err != nil {
 			return refusal(err, s.Last.SelfTest.OTP)
 		}
 	}

@@ -24,14 +24,14 @@ import (
 //
 // Warren has its own runtime because `runtime: go`, which can also run a compiled program, fails if Go is
 // not on PATH. See GetRequiredPackages in pulumi-language-go.
-func ServeLanguage(ctx context.Context, engine string, out io.Writer) error {
+func ServeLanguage(ctx context.Context, engineAddress string, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if err := rpcutil.Healthcheck(ctx, engine, time.Minute, cancel); err != nil {
+	if err := rpcutil.Healthcheck(ctx, engineAddress, time.Minute, cancel); err != nil {
 		return err
 	}
 	handle, err := rpcutil.ServeWithOptions(rpcutil.ServeOptions{Init: func(server *grpc.Server) error {
-		pulumirpc.RegisterLanguageRuntimeServer(server, &languageServer{engine: engine})
+		pulumirpc.RegisterLanguageRuntimeServer(server, &languageServer{engineAddress: engineAddress})
 		return nil
 	}})
 	if err != nil {
@@ -49,8 +49,8 @@ func ServeLanguage(ctx context.Context, engine string, out io.Writer) error {
 // languageServer implements Pulumi's language runtime protocol.
 type languageServer struct {
 	pulumirpc.UnimplementedLanguageRuntimeServer
-	// engine is the address of the Pulumi engine.
-	engine string
+	// engineAddress is the address of the Pulumi engine.
+	engineAddress string
 }
 
 // Run runs the Pulumi program in this process.
@@ -70,7 +70,7 @@ func (l *languageServer) Run(
 		info.DryRun = request.DryRun
 		info.RootDirectory = request.Info.RootDirectory
 		info.MonitorAddr = request.MonitorAddress
-		info.EngineAddr = l.engine
+		info.EngineAddr = l.engineAddress
 	})
 	if err != nil && !errors.Is(err, component.ErrReported) {
 		return &pulumirpc.RunResponse{Error: err.Error()}, nil

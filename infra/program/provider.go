@@ -41,8 +41,8 @@ var extraInputs = map[string]*topology.Schema{
 		"component is given a Docker provider for a different engine than docker:host."},
 }
 
-// outputs lists the outputs that the package exposes.
-var outputs = map[string]*topology.Schema{
+// outputSchemas lists the outputs that the package exposes.
+var outputSchemas = map[string]*topology.Schema{
 	"amqpUrl": {Type: "string",
 		Description: "The AMQP URL of the load balancer, with the credentials of the application's first user."},
 	"amqpUrls": {Type: "array", Items: &topology.Schema{Type: "string"},
@@ -62,10 +62,11 @@ var outputs = map[string]*topology.Schema{
 
 // construct creates the cluster component when a program in any language declares it.
 func construct(
-	ctx *pulumi.Context, kind, name string, inputs provider.ConstructInputs, options pulumi.ResourceOption,
+	ctx *pulumi.Context, resourceType, name string, inputs provider.ConstructInputs,
+	options pulumi.ResourceOption,
 ) (*provider.ConstructResult, error) {
-	if kind != topology.ClusterType {
-		return nil, fmt.Errorf("the package %s has no resource %s, only %s", packageName, kind,
+	if resourceType != topology.ClusterType {
+		return nil, fmt.Errorf("the package %s has no resource %s, only %s", packageName, resourceType,
 			topology.ClusterType)
 	}
 	values, err := inputs.Map()
@@ -81,7 +82,7 @@ func construct(
 		return nil, err
 	}
 	state := pulumi.Map{}
-	for name := range outputs {
+	for name := range outputSchemas {
 		state[name] = cluster.Output(name)
 	}
 	return &provider.ConstructResult{URN: cluster.URN(), State: state}, nil
@@ -90,7 +91,7 @@ func construct(
 // argsFromInputs waits until the inputs have resolved, and converts them to the component's arguments.
 func argsFromInputs(ctx *pulumi.Context, inputs pulumi.Map) (*component.ClusterArgs, error) {
 	settings := map[string]string{}
-	secret := map[string]bool{}
+	isSecret := map[string]bool{}
 	for name, input := range inputs {
 		result, err := internals.UnsafeAwaitOutput(ctx.Context(), pulumi.ToOutput(input))
 		if err != nil {
@@ -110,13 +111,13 @@ func argsFromInputs(ctx *pulumi.Context, inputs pulumi.Map) (*component.ClusterA
 		}
 		if result.Value != nil {
 			settings[name] = text
-			secret[name] = result.Secret
+			isSecret[name] = result.Secret
 		}
 	}
 
 	allInputs := maps.Clone(settings)
 	maps.DeleteFunc(settings, func(name, _ string) bool { return extraInputs[name] != nil })
-	args := component.ParseArgs(settings, func(name string) bool { return secret[name] })
+	args := component.ParseArgs(settings, func(name string) bool { return isSecret[name] })
 	args.Name = allInputs["name"]
 	args.Definitions = allInputs["definitions"]
 	args.Engine = allInputs["engine"]
@@ -149,8 +150,8 @@ func packageSchema() object {
 		},
 		"resources": object{topology.ClusterType: object{
 			"isComponent": true, "description": "A RabbitMQ cluster with its load balancer, users and queues",
-			"inputProperties": properties(inputs), "properties": properties(outputs),
-			"required": slices.Sorted(maps.Keys(outputs)),
+			"inputProperties": properties(inputs), "properties": properties(outputSchemas),
+			"required": slices.Sorted(maps.Keys(outputSchemas)),
 		}},
 	}
 }

@@ -43,8 +43,8 @@ func TestAnInterruptedMoveLosesNothing(t *testing.T) {
 	directories := []string{"", filepath.Join(parents[0], volume), filepath.Join(parents[1], volume)}
 	// runIn runs a shell script in a container, with one of the locations as its working directory and as $1.
 	runIn := func(directory, script string) string {
-		m, inside := place{volume, directory}.mount("/place")
-		output, err := h.run(t.Context(), []mount.Mount{m}, `cd "$1"; `+script, inside)
+		m, pathInContainer := place{volume, directory}.mount("/place")
+		output, err := h.run(t.Context(), []mount.Mount{m}, `cd "$1"; `+script, pathInContainer)
 		require.NoError(t, err)
 		return output
 	}

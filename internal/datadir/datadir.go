@@ -137,24 +137,24 @@ func (h Host) observe(ctx context.Context, r Request) (o observation, err error)
 // decide chooses the action for a request, or refuses it with an error, in which case the action has no
 // meaning. Throughout, an empty directory name stands for the node's volume.
 func decide(o observation, r Request, owner string) (Action, error) {
-	current := o.location.Directory
-	if current != "" && o.current.token != o.location.Token {
+	currentDirectory := o.location.Directory
+	if currentDirectory != "" && o.current.token != o.location.Token {
 		if r.Directory != "" && o.requested.token == o.location.Token {
 			return Adopt, nil // The disk is now mounted at another path.
 		}
-		return Keep, topology.MissingDataError{Directory: current}
+		return Keep, topology.MissingDataError{Directory: currentDirectory}
 	}
 	isLeftover := o.location.Leftover != nil && *o.location.Leftover == r.Directory
 	isOwn := o.requested.owner == owner && o.requested.token != ""
 	switch {
-	case r.Directory == current:
+	case r.Directory == currentDirectory:
 		return Keep, nil
 	case o.requested.noParent:
 		return Keep, fmt.Errorf("the directory %s does not exist: mount its disk and create it, or correct "+
 			"dataDirectory", path.Dir(r.Directory))
-	case current != "" && strings.HasPrefix(r.Directory, current+"/"):
+	case currentDirectory != "" && strings.HasPrefix(r.Directory, currentDirectory+"/"):
 		return Keep, fmt.Errorf("the directory %s is inside the node's current data: choose another", r.Directory)
-	case current == "" && r.HadOwnDisk && o.requested.empty && o.requested.device == o.volume.device:
+	case currentDirectory == "" && r.HadOwnDisk && o.requested.empty && o.requested.device == o.volume.device:
 		return Keep, fmt.Errorf("%s was on a disk of its own, and that disk is not mounted: mount it or its "+
 			"replacement, or choose another dataDirectory", path.Dir(r.Directory))
 	case isOwn && o.requested.token == o.location.Token:
@@ -162,7 +162,7 @@ func decide(o observation, r Request, owner string) (Action, error) {
 			"not delete it: keep the old dataDirectory, or choose an empty directory", r.Directory)
 	case o.requested.empty, isLeftover && (r.Directory == "" || o.requested.owner == owner):
 		return Move, nil
-	case current == "" && o.volume.empty && isOwn && o.requested.token == r.LastToken:
+	case currentDirectory == "" && o.volume.empty && isOwn && o.requested.token == r.LastToken:
 		return Adopt, nil
 	case isOwn:
 		return Keep, fmt.Errorf("%s contains data that the node did not use in its last deployment, so it "+

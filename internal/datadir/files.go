@@ -34,10 +34,10 @@ func (p place) mount(target string) (mount.Mount, string) {
 	if p.directory == "" {
 		return mount.Mount{Type: mount.TypeVolume, Source: p.volume, Target: target}, target
 	}
-	return bind(path.Dir(p.directory), target), path.Join(target, path.Base(p.directory))
+	return bindMount(path.Dir(p.directory), target), path.Join(target, path.Base(p.directory))
 }
 
-func bind(source, target string) mount.Mount {
+func bindMount(source, target string) mount.Mount {
 	return mount.Mount{Type: mount.TypeBind, Source: source, Target: target}
 }
 
@@ -181,8 +181,8 @@ func (h Host) size(ctx context.Context, p place) (int64, error) {
 	return kibibytes << 10, nil
 }
 
-// recordScript replaces the location record in the directory $1 with $2.
-const recordScript = `cd "$1"
+// writeLocationScript replaces the location record in the directory $1 with $2.
+const writeLocationScript = `cd "$1"
 printf %s "$2" >"$location.new"
 sync -f .
 mv "$location.new" "$location"
@@ -195,7 +195,7 @@ func (h Host) writeLocation(ctx context.Context, volume string, location topolog
 		return err
 	}
 	m, inside := place{volume: volume}.mount("/place")
-	if _, err := h.run(ctx, []mount.Mount{m}, recordScript, inside, string(text)); err != nil {
+	if _, err := h.run(ctx, []mount.Mount{m}, writeLocationScript, inside, string(text)); err != nil {
 		return fmt.Errorf("recording the location of the data in the volume %s: %w", volume, err)
 	}
 	return nil
@@ -257,7 +257,8 @@ func (h Host) delete(ctx context.Context, parent, name, tokenInUse string) ([]st
 	if h.Owner == "" {
 		return nil, errors.New("the owner of the directories is not known")
 	}
-	output, err := h.run(ctx, []mount.Mount{bind(parent, "/parent")}, deleteScript, name, h.Owner, tokenInUse)
+	output,
+		err := h.run(ctx, []mount.Mount{bindMount(parent, "/parent")}, deleteScript, name, h.Owner, tokenInUse)
 	if errors.Is(err, errNoParent) {
 		return nil, nil
 	}

@@ -80,13 +80,13 @@ func TestEveryTransport(t *testing.T) {
 	if !local.IsLocal() {
 		t.Skip("the engine is not reachable through a local socket")
 	}
-	for transport, host := range map[string]func(*testing.T, *Client) topology.Host{
+	for transport, newHost := range map[string]func(*testing.T, *Client) topology.Host{
 		"socket": func(*testing.T, *Client) topology.Host { return topology.Host{} },
 		"SSH":    hostOverSSH,
 		"TLS":    hostOverTLS,
 	} {
 		t.Run(transport, func(t *testing.T) {
-			docker, err := Connect(host(t, local))
+			docker, err := Connect(newHost(t, local))
 			require.NoError(t, err)
 			defer docker.Close()
 			exerciseContainer(t, docker)

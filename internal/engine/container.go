@@ -146,9 +146,9 @@ func (c *Client) CopyTo(ctx context.Context, name string, files ...File) error {
 
 // Create creates an unnamed container, copies files into it, and returns its ID.
 func (c *Client) Create(
-	ctx context.Context, config *container.Config, host *container.HostConfig, files ...File,
+	ctx context.Context, config *container.Config, hostConfig *container.HostConfig, files ...File,
 ) (id string, err error) {
-	created, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Config: config, HostConfig: host})
+	created, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Config: config, HostConfig: hostConfig})
 	if err != nil {
 		return "", err
 	}
@@ -165,9 +165,9 @@ var ErrStart = errors.New("the container failed to start")
 // RunDetached creates and starts a container, and returns its ID. If the container fails to start, it is
 // removed.
 func (c *Client) RunDetached(
-	ctx context.Context, config *container.Config, host *container.HostConfig, files ...File,
+	ctx context.Context, config *container.Config, hostConfig *container.HostConfig, files ...File,
 ) (id string, err error) {
-	id, err = c.Create(ctx, config, host, files...)
+	id, err = c.Create(ctx, config, hostConfig, files...)
 	if err != nil {
 		return "", err
 	}
@@ -179,9 +179,9 @@ func (c *Client) RunDetached(
 
 // Run runs a container until it exits, and then removes it. A non-zero exit status is not an error.
 func (c *Client) Run(
-	ctx context.Context, config *container.Config, host *container.HostConfig, files ...File,
+	ctx context.Context, config *container.Config, hostConfig *container.HostConfig, files ...File,
 ) (result Result, err error) {
-	id, err := c.RunDetached(ctx, config, host, files...)
+	id, err := c.RunDetached(ctx, config, hostConfig, files...)
 	if err != nil {
 		return Result{}, err
 	}
@@ -311,7 +311,7 @@ func (c *Client) Logs(ctx context.Context, name string, lines int) (string, erro
 // engine removes the container and its anonymous volumes. RunTethered overwrites the entry point and the
 // standard input settings of config.
 func (c *Client) RunTethered(
-	ctx context.Context, config *container.Config, host *container.HostConfig,
+	ctx context.Context, config *container.Config, hostConfig *container.HostConfig,
 ) (id string, release func() error, err error) {
 	// cat runs until its standard input closes, which StdinOnce ties to the connection that is attached below.
 	// When that connection ends, cat exits, and AutoRemove removes the container.
@@ -320,8 +320,8 @@ func (c *Client) RunTethered(
 	config.OpenStdin = true
 	config.StdinOnce = true
 	config.AttachStdin = true
-	host.AutoRemove = true
-	id, err = c.Create(context.WithoutCancel(ctx), config, host)
+	hostConfig.AutoRemove = true
+	id, err = c.Create(context.WithoutCancel(ctx), config, hostConfig)
 	if err != nil {
 		return "", nil, err
 	}

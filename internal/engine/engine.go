@@ -45,7 +45,7 @@ func Connect(host topology.Host) (*Client, error) {
 		host.Engine = envHost // client.FromEnv does not support SSH addresses.
 	}
 	if host.Engine == "" {
-		host.Engine = contextHost()
+		host.Engine = currentContextAddress()
 	}
 	docker, err := newClient(host)
 	switch {
@@ -158,9 +158,9 @@ func CurrentContext(ctx context.Context) (name, address string) {
 	return name, address
 }
 
-// contextHost returns the address of the engine in the current Docker context. It returns an empty string if
-// that is the default engine, which Docker's libraries and Pulumi's provider use anyway.
-var contextHost = sync.OnceValue(func() string {
+// currentContextAddress returns the address of the engine in the current Docker context. It returns an
+// empty string if that is the default engine, which Docker's libraries and Pulumi's provider use anyway.
+var currentContextAddress = sync.OnceValue(func() string {
 	_, address := CurrentContext(context.Background())
 	if address == "" || resolveSocket(address) == resolveSocket(client.DefaultDockerHost) {
 		return ""
@@ -191,9 +191,9 @@ func CheckContext(contextSetting, hostSetting string, hasHosts bool) error {
 		name = contextSetting
 		unsetCommand = "pulumi config rm docker:context"
 	}
-	if name == "" && hostSetting == "" && !hasHosts && contextHost() != "" {
+	if name == "" && hostSetting == "" && !hasHosts && currentContextAddress() != "" {
 		return fmt.Errorf("your Docker context selects the engine at %s, but Pulumi would use a different "+
-			"engine: run `export DOCKER_HOST=%[1]s`, or set docker:host", contextHost())
+			"engine: run `export DOCKER_HOST=%[1]s`, or set docker:host", currentContextAddress())
 	}
 	if name == "" {
 		return nil

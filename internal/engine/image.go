@@ -52,8 +52,8 @@ func (c *Client) imageVersion(ctx context.Context, image string) string {
 // to pull.
 func (c *Client) CopyImages(
 	ctx context.Context, destination *Client, names ...string,
-) (copied, kept []string, err error) {
-	target, err := destination.ServerVersion(ctx, client.ServerVersionOptions{})
+) (copied, skipped []string, err error) {
+	destinationServer, err := destination.ServerVersion(ctx, client.ServerVersionOptions{})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -72,25 +72,25 @@ func (c *Client) CopyImages(
 		case exists && fingerprint(existing) == fingerprint(source):
 		// The destination already has this image.
 		case exists && creationTime(existing).After(creationTime(source)):
-			kept = append(kept, name)
-		case source.Architecture != target.Arch && !strings.HasPrefix(name, topology.ImagePrefix):
+			skipped = append(skipped, name)
+		case source.Architecture != destinationServer.Arch && !strings.HasPrefix(name, topology.ImagePrefix):
 		// The destination will pull the image for its own architecture.
-		case source.Architecture != target.Arch:
+		case source.Architecture != destinationServer.Arch:
 			return nil, nil, fmt.Errorf("image %s is for %s, but the host is %s: build the image on a machine with "+
-				"the host's architecture", name, source.Architecture, target.Arch)
+				"the host's architecture", name, source.Architecture, destinationServer.Arch)
 		default:
 			copied = append(copied, name)
 		}
 	}
 	if len(copied) == 0 {
-		return nil, kept, nil
+		return nil, skipped, nil
 	}
 	saved, err := c.ImageSave(ctx, copied)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer saved.Close()
-	return copied, kept, destination.loadImages(ctx, saved)
+	return copied, skipped, destination.loadImages(ctx, saved)
 }
 
 // creationTime returns the time at which an image was created, or the zero time if the image does not

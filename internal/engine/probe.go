@@ -30,12 +30,12 @@ func (c *Client) Probe(ctx context.Context, image string, command []string, file
 // result is lower than wanted if the engine has a lower limit that it cannot raise.
 func (c *Client) OpenFileLimit(ctx context.Context, image string, wanted int) (int, error) {
 	config := &container.Config{Image: image, Entrypoint: []string{"sh", "-c", "ulimit -Hn"}}
-	host := &container.HostConfig{NetworkMode: network.NetworkNone}
-	host.Ulimits = []*container.Ulimit{{Name: "nofile", Soft: int64(wanted), Hard: int64(wanted)}}
-	result, err := c.Run(ctx, config, host)
+	hostConfig := &container.HostConfig{NetworkMode: network.NetworkNone}
+	hostConfig.Ulimits = []*container.Ulimit{{Name: "nofile", Soft: int64(wanted), Hard: int64(wanted)}}
+	result, err := c.Run(ctx, config, hostConfig)
 	if err != nil && strings.Contains(err.Error(), "rlimit") {
-		host.Ulimits = nil
-		result, err = c.Run(ctx, config, host)
+		hostConfig.Ulimits = nil
+		result, err = c.Run(ctx, config, hostConfig)
 	}
 	if err != nil {
 		return 0, err
@@ -55,22 +55,22 @@ func (c *Client) OpenFileLimit(ctx context.Context, image string, wanted int) (i
 func (c *Client) FreeDisk(ctx context.Context, image, directory string) (int64, error) {
 	// Measure a mounted volume instead of the container's root file system, which can be on a different disk,
 	// for example with the containerd image store.
-	probe := mount.Mount{Type: mount.TypeVolume, Target: "/probe"}
+	probeMount := mount.Mount{Type: mount.TypeVolume, Target: "/probe"}
 	if directory != "" {
-		probe.Type = mount.TypeBind
-		probe.Source = directory
+		probeMount.Type = mount.TypeBind
+		probeMount.Source = directory
 	}
 	result, err := c.Run(ctx,
-		&container.Config{Image: image, Entrypoint: []string{"stat", "-f", "-c", "%a %S", probe.Target}},
-		&container.HostConfig{NetworkMode: network.NetworkNone, Mounts: []mount.Mount{probe}})
+		&container.Config{Image: image, Entrypoint: []string{"stat", "-f", "-c", "%a %S", probeMount.Target}},
+		&container.HostConfig{NetworkMode: network.NetworkNone, Mounts: []mount.Mount{probeMount}})
 	if err != nil {
 		return 0, err
 	}
-	var blocks, size int64
-	if _, err := fmt.Sscan(result.Output(), &blocks, &size); err != nil {
+	var blocks, blockSize int64
+	if _, err := fmt.Sscan(result.Output(), &blocks, &blockSize); err != nil {
 		return 0, fmt.Errorf("parsing the free disk space from %q: %w", result.Output(), err)
 	}
-	return blocks * size, nil
+	return blocks * blockSize, nil
 }
 
 // HasAddress reports whether the given IP address belongs to the engine's machine, so that the engine can
@@ -183,16 +183,16 @@ func (p *portProbe) listen(ctx context.Context, image string) error {
 		Image: image, ExposedPorts: network.PortSet{},
 		Entrypoint: []string{"erl", "-noinput", "-eval", erlang.ListenScript, "-extra"},
 	}
-	host := &container.HostConfig{PortBindings: network.PortMap{}}
+	hostConfig := &container.HostConfig{PortBindings: network.PortMap{}}
 	if !p.Listening {
 		for _, number := range p.Ports {
 			port := network.MustParsePort(strconv.Itoa(number))
 			config.ExposedPorts[port] = struct{}{}
-			host.PortBindings[port] = []network.PortBinding{{HostIP: ip, HostPort: port.Port()}}
+			hostConfig.PortBindings[port] = []network.PortBinding{{HostIP: ip, HostPort: port.Port()}}
 			config.Cmd = append(config.Cmd, port.Port())
 		}
 	}
-	p.containerID, err = p.RunDetached(ctx, config, host)
+	p.containerID, err = p.RunDetached(ctx, config, hostConfig)
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ func (c *Client) Pull(ctx context.Context, image string, report progress.Func) e
 		label += " on host " + c.Host
 	}
 	report.Printf("%s.", label)
-	err = c.pull(ctx, image, credentials(registry), func(done, total int64) {
+	err = c.pull(ctx, image, encodedRegistryAuth(registry), func(done, total int64) {
 		report.Printf("%s: %d of %d MB.", label, done/1e6, total/1e6)
 	})
 	if err == nil {
@@ -109,10 +109,10 @@ func (c *Client) pull(ctx context.Context, image, auth string, onProgress func(d
 	}
 }
 
-// credentials returns the user's login for a registry, encoded for the engine's API. It returns an empty
-// string if there is no login or it cannot be read. Public images can still be pulled in that case, and the
-// error for any other image recommends `docker login`.
-func credentials(registry string) string {
+// encodedRegistryAuth returns the user's login for a registry, encoded for the engine's API. It returns an
+// empty string if there is no login or it cannot be read. Public images can still be pulled in that case,
+// and the error for any other image recommends `docker login`.
+func encodedRegistryAuth(registry string) string {
 	if registry == "docker.io" {
 		registry = "https://index.docker.io/v1/" // This is the key under which `docker login` stores it.
 	}

@@ -23,9 +23,9 @@ const (
 	// idleTimeout is how long the server keeps an idle connection open. Warren's clients close their idle
 	// connections sooner.
 	idleTimeout = 75 * time.Second
-	// gracePeriod is how long a connection is protected from eviction by newer connections from the same
+	// evictionGracePeriod is how long a connection is protected from eviction by newer connections from the same
 	// address.
-	gracePeriod = time.Second
+	evictionGracePeriod = time.Second
 )
 
 // Serve serves requests until ctx is done. It rejects requests that have a body.
@@ -34,7 +34,7 @@ func Serve(ctx context.Context, l net.Listener, handler http.Handler) error {
 		ReadHeaderTimeout: ioTimeout, IdleTimeout: idleTimeout, DisableGeneralOptionsHandler: true}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
-	err := server.Serve(&evictingListener{Listener: l, count: map[netip.Addr]int{}})
+	err := server.Serve(&evictingListener{Listener: l, countByIP: map[netip.Addr]int{}})
 	if !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
@@ -67,8 +67,8 @@ type evictingListener struct {
 	net.Listener
 	mu   sync.Mutex
 	open []*conn // oldest first
-	// count is the number of open connections from each IP address.
-	count map[netip.Addr]int
+	// countByIP is the number of open connections from each IP address.
+	countByIP map[netip.Addr]int
 }
 
 func (l *evictingListener) Accept() (net.Conn, error) {
@@ -94,22 +94,22 @@ func (l *evictingListener) Accept() (net.Conn, error) {
 //
 // That is normally the oldest connection of the IP address with the most connections. However, add returns
 // c itself if c comes from that address and even the address's oldest connection is younger than
-// gracePeriod. Closing a new connection without reading from it costs less than serving it. During a flood,
-// the kernel's accept queue therefore empties quickly, and a health check does not wait long in it.
+// evictionGracePeriod. Closing a new connection without reading from it costs less than serving it. During
+// a flood, the kernel's accept queue therefore empties quickly, and a health check does not wait long in it.
 func (l *evictingListener) add(c *conn) *conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.count[c.remoteIP]++
+	l.countByIP[c.remoteIP]++
 	l.open = append(l.open, c)
 	if len(l.open) <= maxConnections {
 		return nil
 	}
 	maxCount := 0
-	for address := range l.count {
-		maxCount = max(maxCount, l.count[address])
+	for address := range l.countByIP {
+		maxCount = max(maxCount, l.countByIP[address])
 	}
-	oldest := l.open[slices.IndexFunc(l.open, func(c *conn) bool { return l.count[c.remoteIP] == maxCount })]
-	if oldest.remoteIP == c.remoteIP && c.acceptedAt.Sub(oldest.acceptedAt) < gracePeriod {
+	oldest := l.open[slices.IndexFunc(l.open, func(c *conn) bool { return l.countByIP[c.remoteIP] == maxCount })]
+	if oldest.remoteIP == c.remoteIP && c.acceptedAt.Sub(oldest.acceptedAt) < evictionGracePeriod {
 		return c
 	}
 	return oldest
@@ -120,9 +120,9 @@ func (l *evictingListener) remove(c *conn) {
 	defer l.mu.Unlock()
 	if i := slices.Index(l.open, c); i >= 0 {
 		l.open = slices.Delete(l.open, i, i+1)
-		l.count[c.remoteIP]--
-		if l.count[c.remoteIP] == 0 {
-			delete(l.count, c.remoteIP)
+		l.countByIP[c.remoteIP]--
+		if l.countByIP[c.remoteIP] == 0 {
+			delete(l.countByIP, c.remoteIP)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func TestBodiesAndLargeHeadersAreRefusedWhileConnectionsAreHeld(t *testing.T) {
 	// Once this request has completed, the server has accepted all earlier connections.
 	_, _ = io.ReadAll(send("GET / HTTP/1.0\r\n\r\n"))
 	// Wait until the held connections are old enough to be evicted.
-	time.Sleep(gracePeriod)
+	time.Sleep(evictionGracePeriod)
 	// Send a request with each of these headers, and expect the given status. 404 comes from the handler, so
 	// the request was served. 413 rejects a body, and 431 rejects an oversized header.
 	for header, status := range map[string]string{
@@ -58,7 +58,7 @@ func TestBusiestAddressLosesItsOldestConnection(t *testing.T) {
 		"one flooding address": {func(int) netip.Addr { return netip.MustParseAddr("192.0.2.2") }, 2},
 		"many addresses":       {func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}) }, 0},
 	} {
-		l := &evictingListener{count: map[netip.Addr]int{}}
+		l := &evictingListener{countByIP: map[netip.Addr]int{}}
 		l.add(&conn{remoteIP: ipOf("127.0.0.1:1")})
 		l.add(&conn{remoteIP: ipOf("192.0.2.1:1")})
 		for i := range maxConnections - 2 {

@@ -29,16 +29,16 @@ func TestAClosedTerminalIsAnInterrupt(t *testing.T) {
 
 func TestAnInterruptIsExplained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, stopped := range []bool{false, true} {
+		for _, noticeDisabled := range []bool{false, true} {
 			ctx, interrupt := context.WithCancel(t.Context())
 			var out strings.Builder
 			stop := PrintNoticeOnCancel(ctx, &out)
-			if stopped {
+			if noticeDisabled {
 				stop()
 			}
 			interrupt()
 			synctest.Wait()
-			assert.Equal(t, !stopped, strings.Contains(out.String(), "Repairing the cluster before exiting"))
+			assert.Equal(t, !noticeDisabled, strings.Contains(out.String(), "Repairing the cluster before exiting"))
 		}
 	})
 }

@@ -63,7 +63,7 @@ func TestQueueWithoutMajorityIsNotElecting(t *testing.T) {
 	// "noproc" is the state of a replica whose process is not running.
 	replicas := []rabbitmq.Replica{raftMember(r1, "noproc", "", -1, -1), raftMember(r2, "noproc", "", -1, -1),
 		raftMember(r3, "noproc", "", -1, -1)}
-	cluster.statuses = [][]rabbitmq.Replica{replicas}
+	cluster.quorumStatuses = [][]rabbitmq.Replica{replicas}
 	assert.False(t, observeOnlyQueue(t, cluster.observer()).Electing)
 	// With two of its three replicas running, the queue can elect a leader.
 	replicas[0].State, replicas[1].State = "candidate", "follower"

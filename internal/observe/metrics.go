@@ -117,7 +117,7 @@ func (e Exporter) Watch(ctx context.Context, publish func([]prometheus.Metric)) 
 		}
 		// All nodes responded, but none listed its queues. The list may be too long for the timeout, so allow
 		// more time.
-		if !latest.known && !latest.nodeUnresponsive {
+		if !latest.listed && !latest.nodeUnresponsive {
 			listTimeout = min(2*listTimeout, maxListTimeout)
 		}
 		update(&clusterMetrics, metrics...)
@@ -152,7 +152,7 @@ func (e Exporter) poll(
 	wg.Go(func() { metrics = e.certificateMetrics(ctx) })
 	summary := e.summarizeQueues(ctx, listTimeout)
 	wg.Wait()
-	if summary.known {
+	if summary.listed {
 		metrics = append(metrics, queuesWithoutLeader(summary.problems.withoutLeader),
 			queuesDown(summary.problems.down),
 			queuesMissingReplicas(summary.problems.missingReplicas),
@@ -188,8 +188,8 @@ func (e Exporter) taskMetrics(ctx context.Context, node string) (metrics []prome
 
 // queueSummary is the result of one poll of the queues.
 type queueSummary struct {
-	// known is true if at least one node listed its queues.
-	known bool
+	// listed is true if at least one node listed its queues.
+	listed bool
 	// source is the node whose list of queues was used.
 	source   string
 	problems problemCounts
@@ -264,8 +264,8 @@ func (e Exporter) summarizeQueues(ctx context.Context, listTimeout time.Duration
 			}
 			problems.add(q, len(e.Nodes))
 		}
-		if !best.known || problems.unavailable() < best.problems.unavailable() {
-			best.known = true
+		if !best.listed || problems.unavailable() < best.problems.unavailable() {
+			best.listed = true
 			best.source = node
 			best.problems = problems
 			best.leaderCounts = leaderCounts

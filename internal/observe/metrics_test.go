@@ -315,11 +315,11 @@ func TestEarliestExpiryInChainIsExported(t *testing.T) {
 // Without TLS, no certificates are requested, because a firewall may let the connection attempt hang.
 func TestNoCertificatesAreRequestedWithoutTLS(t *testing.T) {
 	cluster := &fakeExporterCluster{certificates: map[string][]*x509.Certificate{"rabbit2": {{NotAfter: now}}}}
-	c := cluster.exporter()
-	assert.NotEmpty(t, c.certificateMetrics(t.Context()))
+	exporter := cluster.exporter()
+	assert.NotEmpty(t, exporter.certificateMetrics(t.Context()))
 	// An exporter without LoadBalancers is how a stack without TLS is represented.
-	c.LoadBalancers = nil
-	assert.Empty(t, c.certificateMetrics(t.Context()))
+	exporter.LoadBalancers = nil
+	assert.Empty(t, exporter.certificateMetrics(t.Context()))
 }
 
 func TestSlowListingsArePolledLessOften(t *testing.T) {
@@ -357,10 +357,10 @@ func TestWatchPublishesMetrics(t *testing.T) {
 func TestTheVirtualAddressIsTried(t *testing.T) {
 	balancer, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	c := Exporter{VirtualAddress: balancer.Addr().String()}
-	assert.True(t, c.addressAcceptsConnections(t.Context()))
+	exporter := Exporter{VirtualAddress: balancer.Addr().String()}
+	assert.True(t, exporter.addressAcceptsConnections(t.Context()))
 	require.NoError(t, balancer.Close())
-	assert.False(t, c.addressAcceptsConnections(t.Context()))
+	assert.False(t, exporter.addressAcceptsConnections(t.Context()))
 }
 
 // A virtual address that has never responded is not reported as down, because a firewall may be blocking

@@ -30,15 +30,15 @@ type fakeObservedCluster struct {
 	versions   map[string]string
 	clusterIDs map[string]string
 	listens    map[string]bool
-	vms        map[string]bool
+	vmRunning  map[string]bool
 	// members is the list of members that the management API returns.
 	members []rabbitmq.Node
 	// agents contains the status that each node's agent reports. An agent without an entry does not respond.
 	agents map[string]peer.Status
 	queues []rabbitmq.Queue
-	// statuses contains successive responses to a request for a quorum queue's status. The last response is
-	// repeated.
-	statuses [][]rabbitmq.Replica
+	// quorumStatuses contains successive responses to a request for a quorum queue's status. The last response
+	// is repeated.
+	quorumStatuses [][]rabbitmq.Replica
 	// statusErr is the error that QuorumStatuses returns in place of the management API. groups is the result
 	// of QuorumGroups, which queries the Raft groups of all quorum queues with a command-line tool.
 	statusErr error
@@ -46,8 +46,8 @@ type fakeObservedCluster struct {
 	// raft contains each node's Raft metrics.
 	raft    map[string]rabbitmq.RaftGroups
 	streams map[rabbitmq.QueueName][]rabbitmq.StreamReplica
-	// app is the result of AppState, and each call of AppState advances the clock by appStateDelay.
-	app           rabbitmq.AppState
+	// appState is the result of AppState, and each call of AppState advances the clock by appStateDelay.
+	appState      rabbitmq.AppState
 	appStateDelay time.Duration
 	selfReport    rabbitmq.SelfReport
 	// apiRequests counts the management API requests that RabbitMQ would log. toolCalls counts the calls of
@@ -64,13 +64,13 @@ func threeNodes() *fakeObservedCluster {
 	no := false
 	cluster := &fakeObservedCluster{
 		versions: map[string]string{}, clusterIDs: map[string]string{}, listens: map[string]bool{},
-		vms:    map[string]bool{},
-		agents: map[string]peer.Status{}, now: time.Unix(1_000_000, 0),
+		vmRunning: map[string]bool{},
+		agents:    map[string]peer.Status{}, now: time.Unix(1_000_000, 0),
 	}
 	for _, n := range []string{r1, r2, r3} {
 		cluster.versions[n] = "4.3.6"
 		cluster.clusterIDs[n] = "id-1"
-		cluster.listens[n], cluster.vms[n] = true, true
+		cluster.listens[n], cluster.vmRunning[n] = true, true
 		cluster.members = append(cluster.members,
 			rabbitmq.Node{Name: n, Type: "disc", Running: true, BeingDrained: &no})
 	}
@@ -80,7 +80,7 @@ func threeNodes() *fakeObservedCluster {
 // stop stops RabbitMQ and the Erlang VM on a node.
 func (cluster *fakeObservedCluster) stop(node string) {
 	delete(cluster.versions, node)
-	delete(cluster.vms, node)
+	delete(cluster.vmRunning, node)
 	delete(cluster.listens, node)
 	for i := range cluster.members {
 		if cluster.members[i].Name == node {
@@ -113,7 +113,7 @@ func (cluster *fakeObservedCluster) Identity(_ context.Context, node string) (ra
 
 func (cluster *fakeObservedCluster) Listens(_ context.Context, node string, port int) bool {
 	if port == topology.DistributionPort {
-		return cluster.vms[node]
+		return cluster.vmRunning[node]
 	}
 	return cluster.listens[node]
 }
@@ -157,9 +157,9 @@ func (cluster *fakeObservedCluster) Queue(
 }
 
 func (cluster *fakeObservedCluster) nextStatus() []rabbitmq.Replica {
-	status := cluster.statuses[0]
-	if len(cluster.statuses) > 1 {
-		cluster.statuses = cluster.statuses[1:]
+	status := cluster.quorumStatuses[0]
+	if len(cluster.quorumStatuses) > 1 {
+		cluster.quorumStatuses = cluster.quorumStatuses[1:]
 	}
 	return status
 }
@@ -229,7 +229,7 @@ func (cluster *fakeObservedCluster) LostReplicas(
 func (cluster *fakeObservedCluster) AppState(context.Context, string) (rabbitmq.AppState, error) {
 	cluster.toolCalls++
 	cluster.now = cluster.now.Add(cluster.appStateDelay)
-	return cluster.app, nil
+	return cluster.appState, nil
 }
 
 func (cluster *fakeObservedCluster) InMaintenance(context.Context, string) (bool, error) {
@@ -291,11 +291,12 @@ func TestNodeStates(t *testing.T) {
 			cluster.stop(r3)
 			cluster.members[2].Running = true
 		}, plan.StateUnknown},
-		"VM has just started": {func(cluster *fakeObservedCluster) { cluster.stop(r3); cluster.vms[r3] = true },
+		"VM has just " +
+			"started": {func(cluster *fakeObservedCluster) { cluster.stop(r3); cluster.vmRunning[r3] = true },
 			plan.Starting},
 		"running without metrics": {func(cluster *fakeObservedCluster) {
 			cluster.stop(r3)
-			cluster.vms[r3], cluster.listens[r3], cluster.members[2].Running = true, true, true
+			cluster.vmRunning[r3], cluster.listens[r3], cluster.members[2].Running = true, true, true
 		}, plan.StateUnknown},
 		"not listening yet": {func(cluster *fakeObservedCluster) { cluster.listens[r3] = false }, plan.Starting},
 		"drained": {func(cluster *fakeObservedCluster) {
@@ -304,7 +305,7 @@ func TestNodeStates(t *testing.T) {
 		}, plan.Maintenance},
 		"drained and silent": {func(cluster *fakeObservedCluster) {
 			cluster.stop(r3)
-			cluster.vms[r3], cluster.members[2].Running, cluster.members[2].BeingDrained = true, true, &yes
+			cluster.vmRunning[r3], cluster.members[2].Running, cluster.members[2].BeingDrained = true, true, &yes
 		}, plan.Maintenance},
 		"drained and then stopped": {func(cluster *fakeObservedCluster) {
 			cluster.stop(r3)
@@ -327,8 +328,8 @@ func TestNodeStates(t *testing.T) {
 func TestSilentNodeIsQueriedWithTool(t *testing.T) {
 	cluster := threeNodes()
 	cluster.stop(r3)
-	cluster.vms[r3] = true
-	cluster.app = rabbitmq.AppStopped
+	cluster.vmRunning[r3] = true
+	cluster.appState = rabbitmq.AppStopped
 	o := cluster.observer()
 	assert.Equal(t, plan.Starting, thirdNodeState(o.Observe(t.Context())))
 	assert.Zero(t, cluster.toolCalls)
@@ -346,8 +347,8 @@ func TestSilentNodeIsQueriedWithTool(t *testing.T) {
 func TestBootingNodeIsNotQueriedWithTool(t *testing.T) {
 	cluster := threeNodes()
 	cluster.stop(r3)
-	cluster.vms[r3] = true
-	cluster.app = rabbitmq.AppStopped
+	cluster.vmRunning[r3] = true
+	cluster.appState = rabbitmq.AppStopped
 	cluster.agents[r3] = peer.Status{Phase: peer.Running,
 		Node: &peer.Node{Name: r3, HasData: true, Booting: true}}
 	o := cluster.observer()
@@ -366,8 +367,8 @@ func TestSlowNodeIsQueriedLessOften(t *testing.T) {
 	const slow = 5 * time.Second
 	cluster := threeNodes()
 	cluster.stop(r3)
-	cluster.vms[r3] = true
-	cluster.app = rabbitmq.AppBooting
+	cluster.vmRunning[r3] = true
+	cluster.appState = rabbitmq.AppBooting
 	cluster.appStateDelay = slow
 	o := cluster.observer()
 	o.Observe(t.Context())
@@ -411,7 +412,7 @@ func TestMaintenanceModeBefore311(t *testing.T) {
 
 	t.Log("the node has closed all its listeners")
 	cluster.stop(r3)
-	cluster.vms[r3], cluster.members[2].Running = true, true
+	cluster.vmRunning[r3], cluster.members[2].Running = true, true
 	o = cluster.observer()
 	assert.Equal(t, plan.StateUnknown, thirdNodeState(o.Observe(t.Context())))
 	cluster.now = cluster.now.Add(bootGracePeriod)
@@ -436,7 +437,7 @@ func TestADrainedNodeInAClusterOfItsOwn(t *testing.T) {
 	cluster := threeNodes()
 	cluster.members = cluster.members[:2]
 	cluster.stop(r3)
-	cluster.vms[r3] = true
+	cluster.vmRunning[r3] = true
 	cluster.agents[r3] = peer.Status{Node: &peer.Node{Name: r3, HasData: true, ClusterID: "id-2"}}
 	cluster.selfReport = rabbitmq.SelfReport{Members: 1, Queues: 2, Drained: true}
 	o := cluster.observer()
@@ -512,7 +513,7 @@ func TestVoterAndCaughtUpFlags(t *testing.T) {
 	cluster.queues = []rabbitmq.Queue{quorumQueue()}
 	// The status is queried twice, because the followers appear to lag in the first response. By the second
 	// response, r2 has passed 100, the leader's commit index in the first response, but r3 has not.
-	cluster.statuses = [][]rabbitmq.Replica{
+	cluster.quorumStatuses = [][]rabbitmq.Replica{
 		{raftMember(r1, "leader", "voter", 100, 100), raftMember(r2, "follower", "voter", 90, 80),
 			raftMember(r3, "follower", "promotable", 5, 5)},
 		{raftMember(r1, "leader", "voter", 200, 200), raftMember(r2, "follower", "voter", 150, 140),
@@ -529,7 +530,7 @@ func TestVoterAndCaughtUpFlags(t *testing.T) {
 func TestReplicaIsLostAfterBeingMissingFromServingNode(t *testing.T) {
 	cluster := threeNodes()
 	cluster.queues = []rabbitmq.Queue{quorumQueue()}
-	cluster.statuses = [][]rabbitmq.Replica{
+	cluster.quorumStatuses = [][]rabbitmq.Replica{
 		{raftMember(r1, "leader", "voter", 9, 9), raftMember(r2, "noproc", "", -1, -1),
 			raftMember(r3, "follower", "voter", 9, 9)},
 	}
@@ -543,7 +544,7 @@ func TestReplicaIsLostAfterBeingMissingFromServingNode(t *testing.T) {
 	cluster.stop(r2)
 	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost, "a replica is not lost while its node is down")
 	cluster.versions[r2] = "4.3.6"
-	cluster.vms[r2], cluster.listens[r2] = true, true
+	cluster.vmRunning[r2], cluster.listens[r2] = true, true
 	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost,
 		"a replica is not lost if its node has just started")
 
@@ -583,7 +584,7 @@ func TestProbeWaitsForBusyNodeButNotFrozenNode(t *testing.T) {
 func TestNoReplicaOfALeaderlessQueueIsLost(t *testing.T) {
 	cluster := threeNodes()
 	cluster.queues = []rabbitmq.Queue{quorumQueue()}
-	cluster.statuses = [][]rabbitmq.Replica{
+	cluster.quorumStatuses = [][]rabbitmq.Replica{
 		{raftMember(r1, "noproc", "", -1, -1), raftMember(r2, "noproc", "", -1, -1),
 			raftMember(r3, "noproc", "", -1, -1)},
 	}
@@ -647,7 +648,7 @@ func TestRecoveringReplicaIsNotLost(t *testing.T) {
 	cluster := threeNodes()
 	cluster.queues = []rabbitmq.Queue{quorumQueue()}
 	cluster.queues[0].Leader = ""
-	cluster.statuses = [][]rabbitmq.Replica{
+	cluster.quorumStatuses = [][]rabbitmq.Replica{
 		{raftMember(r1, "recover", "voter", 9, 9), raftMember(r2, "recover", "voter", 9, 9),
 			raftMember(r3, "recover", "voter", 9, 9)},
 		{raftMember(r1, "leader", "voter", 9, 9), raftMember(r2, "follower", "voter", 9, 9),
@@ -730,7 +731,7 @@ func TestRequestedReplicas(t *testing.T) {
 func TestRefreshObservesNodesAndOneQueue(t *testing.T) {
 	cluster := threeNodes()
 	cluster.queues = []rabbitmq.Queue{quorumQueue()}
-	cluster.statuses = [][]rabbitmq.Replica{{raftMember(r1, "leader", "voter", 9, 9),
+	cluster.quorumStatuses = [][]rabbitmq.Replica{{raftMember(r1, "leader", "voter", 9, 9),
 		raftMember(r2, "follower", "voter", 9, 9), raftMember(r3, "follower", "voter", 9, 9)}}
 	o := cluster.observer()
 	state := o.Observe(t.Context())
@@ -760,7 +761,7 @@ func TestKhepriUsesRaftMetrics(t *testing.T) {
 
 func TestNodeWithClosedDistributionPortIsUnreachable(t *testing.T) {
 	cluster := threeNodes()
-	cluster.vms[r3] = false
+	cluster.vmRunning[r3] = false
 	state := cluster.observer().Observe(t.Context())
 	assert.False(t, state.Nodes[0].Unreachable)
 	assert.True(t, state.Nodes[2].Unreachable)
@@ -769,7 +770,7 @@ func TestNodeWithClosedDistributionPortIsUnreachable(t *testing.T) {
 // probes returns the probes that the warren command would pass to FromOutside.
 func (cluster *fakeObservedCluster) probes(t *testing.T) (probes []Probe) {
 	for _, name := range []string{r1, r2, r3} {
-		p := Probe{Name: plan.NodeName(name), VM: cluster.vms[name], AMQP: cluster.listens[name]}
+		p := Probe{Name: plan.NodeName(name), VM: cluster.vmRunning[name], AMQP: cluster.listens[name]}
 		if id, err := cluster.Identity(t.Context(), name); err == nil {
 			p.Identity = &id
 			p.Members, _ = cluster.Nodes(t.Context(), name)
@@ -790,7 +791,7 @@ func TestFromOutsideMatchesObserver(t *testing.T) {
 		"a node is drained": func(cluster *fakeObservedCluster) {
 			cluster.agents[r3] = peer.Status{Node: &peer.Node{HasData: true, ClusterID: "id-1", Version: "4.3.6"}}
 			cluster.stop(r3)
-			cluster.vms[r3], cluster.members[2].Running, cluster.members[2].BeingDrained = true, true, &yes
+			cluster.vmRunning[r3], cluster.members[2].Running, cluster.members[2].BeingDrained = true, true, &yes
 		},
 		"a node is in a cluster of its own": func(cluster *fakeObservedCluster) {
 			cluster.clusterIDs[r3], cluster.members = "id-2",
@@ -799,7 +800,7 @@ func TestFromOutsideMatchesObserver(t *testing.T) {
 	} {
 		cluster := threeNodes()
 		cluster.queues = []rabbitmq.Queue{quorumQueue()}
-		cluster.statuses = [][]rabbitmq.Replica{{raftMember(r1, "leader", "voter", 9, 9),
+		cluster.quorumStatuses = [][]rabbitmq.Replica{{raftMember(r1, "leader", "voter", 9, 9),
 			raftMember(r2, "follower", "voter", 9, 9)}}
 		change(cluster)
 		inside := cluster.observer().Observe(t.Context())

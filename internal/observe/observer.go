@@ -222,7 +222,7 @@ func (o *Observer) chooseSource(
 		if err != nil {
 			continue
 		}
-		n := runningMembers(list)
+		n := countRunningMembers(list)
 		if n > mostRunning {
 			mostRunning = n
 			source = p.node.Name
@@ -244,7 +244,7 @@ func (o *Observer) closedForLong(node plan.NodeName) bool {
 	return known && o.now().Sub(since) >= bootGracePeriod
 }
 
-func runningMembers(members []rabbitmq.Node) int {
+func countRunningMembers(members []rabbitmq.Node) int {
 	n := 0
 	for _, m := range members {
 		if m.Running {
@@ -279,7 +279,7 @@ func (o *Observer) classify(
 		} else if member != nil {
 			p.node.Alone = plan.Known(len(members) == 1)
 		}
-		o.updateTimestamps(p)
+		o.updateNodeTracking(p)
 	}
 }
 
@@ -424,9 +424,9 @@ func (o *Observer) silentNodeState(ctx context.Context, p *probedNode, listedAsR
 	return o.silentState[name]
 }
 
-// updateTimestamps records when a node was first seen serving or with its listeners closed, and drops
+// updateNodeTracking records when a node was first seen serving or with its listeners closed, and drops
 // cached results that are out of date.
-func (o *Observer) updateTimestamps(p *probedNode) {
+func (o *Observer) updateNodeTracking(p *probedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if p.isRunning() {

@@ -49,7 +49,7 @@ func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail)
 	})
 	slices.SortStableFunc(sources, func(a, b *probedNode) int {
 		return cmp.Or(countAgreeing(probes, b.Members)-countAgreeing(probes, a.Members),
-			runningMembers(b.Members)-runningMembers(a.Members))
+			countRunningMembers(b.Members)-countRunningMembers(a.Members))
 	})
 	var members []rabbitmq.Node
 	if len(sources) > 0 {

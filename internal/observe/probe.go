@@ -59,11 +59,11 @@ func interpret(p Probe) *probedNode {
 	var id rabbitmq.Identity
 	if p.Agent != nil {
 		n.Stopping = p.Agent.Phase == peer.Stopping
-		if volume := p.Agent.Node; volume != nil {
-			n.HasData = plan.Known(volume.HasData)
-			id.Version = volume.Version
-			if !volume.HasData || volume.ClusterID != "" {
-				n.ClusterID = plan.Known(volume.ClusterID)
+		if agentReport := p.Agent.Node; agentReport != nil {
+			n.HasData = plan.Known(agentReport.HasData)
+			id.Version = agentReport.Version
+			if !agentReport.HasData || agentReport.ClusterID != "" {
+				n.ClusterID = plan.Known(agentReport.ClusterID)
 			}
 		}
 	}
@@ -100,10 +100,10 @@ func (o *Observer) probeAll(ctx context.Context, nodes []plan.NodeName) []*probe
 // time out, and the timeouts would otherwise add up.
 func (o *Observer) probe(ctx context.Context, name plan.NodeName) Probe {
 	p := Probe{Name: name}
-	var agent sync.WaitGroup
+	var agentQuery sync.WaitGroup
 	identifyCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	agent.Go(func() {
+	agentQuery.Go(func() {
 		status, err := o.peers.Status(ctx, name.Host())
 		if err != nil {
 			time.AfterFunc(frozenAfter, cancel)
@@ -112,7 +112,7 @@ func (o *Observer) probe(ctx context.Context, name plan.NodeName) Probe {
 		p.Agent = &status
 	})
 	id, vm, err := o.identify(identifyCtx, string(name))
-	agent.Wait()
+	agentQuery.Wait()
 
 	p.VM = vm
 	if err == nil {

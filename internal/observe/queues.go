@@ -145,12 +145,12 @@ func (o *Observer) listQueues(ctx context.Context, node string) ([]rabbitmq.Queu
 // readReplicas returns the listed queues with the state of their replicas. It returns the queues even if
 // there is an error, in which case some replicas are unknown.
 func (s *scan) readReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]plan.Queue, error) {
-	var quorum []rabbitmq.Queue
+	var quorumQueues []rabbitmq.Queue
 	var anyStream, anyLeaderUnlisted bool
 	for _, q := range listed {
 		switch plan.QueueType(q.Type) {
 		case plan.Quorum:
-			quorum = append(quorum, q)
+			quorumQueues = append(quorumQueues, q)
 		case plan.Stream:
 			anyStream = true
 			if q.Leader == "" { // Older series do not list a stream's leader.
@@ -163,7 +163,7 @@ func (s *scan) readReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]pla
 	var streams map[rabbitmq.QueueName][]rabbitmq.StreamReplica
 	var requests errgroup.Group
 	requests.Go(func() (err error) {
-		groups, err = s.quorumGroups(ctx, quorum)
+		groups, err = s.quorumGroups(ctx, quorumQueues)
 		return err
 	})
 	if anyLeaderUnlisted || anyStream && !s.quick {
@@ -185,7 +185,7 @@ func (s *scan) readReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]pla
 			// If the query for this queue failed, the warren command keeps the less precise replicas from the list
 			// of queues. An agent must not, because it acts on the result.
 			if group, responded := groups[info.FullName()]; responded || !s.outside {
-				q.Group = s.quorumGroup(info, group)
+				q.Group = s.toPlanGroup(info, group)
 				q.NewTerm = group.HasNewTerm()
 			}
 		case plan.Stream:
@@ -231,14 +231,14 @@ func listedGroup(info rabbitmq.Queue) plan.Group {
 // classicGroup returns a classic queue's process and its mirrors as a group.
 func classicGroup(info rabbitmq.Queue) plan.Group {
 	up := info.State.IsRunning()
-	main := plan.NodeName(info.Node)
+	leaderNode := plan.NodeName(info.Node)
 	g := plan.Group{}
-	if main != "" {
-		g.Replicas = []plan.Replica{{Node: main, Online: plan.Known(up), Voter: plan.Known(true),
+	if leaderNode != "" {
+		g.Replicas = []plan.Replica{{Node: leaderNode, Online: plan.Known(up), Voter: plan.Known(true),
 			CaughtUp: plan.Known(true)}}
 	}
 	if up {
-		g.Leader = main
+		g.Leader = leaderNode
 	}
 	for _, m := range info.Mirrors {
 		g.Replicas = append(g.Replicas, plan.Replica{
@@ -308,8 +308,8 @@ func (s *scan) trackMissing(queue rabbitmq.QueueName, node plan.NodeName, missin
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	id := replicaID{queue, node}
-	since, serves := s.servingSince[node]
-	if !missing || !serves {
+	since, isServing := s.servingSince[node]
+	if !missing || !isServing {
 		delete(s.missingSince, id)
 		return false
 	}

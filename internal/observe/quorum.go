@@ -80,19 +80,19 @@ func (s *scan) groupsByMetrics(
 			if !responded {
 				continue
 			}
-			m := rabbitmq.Replica{Node: node, State: "unknown", CommitIndex: -1}
-			g, measured := raft.Queues[name]
+			replica := rabbitmq.Replica{Node: node, State: "unknown", CommitIndex: -1}
+			metrics, measured := raft.Queues[name]
 			if measured {
-				m.State = "follower"
-				m.Membership = "voter"
-				m.LastWritten = g.Stored
-				m.CommitIndex = g.CommitIndex
-				if m.Node == q.Leader && q.State.IsRunning() {
-					m.State = "leader"
+				replica.State = "follower"
+				replica.Membership = "voter"
+				replica.LastWritten = metrics.Stored
+				replica.CommitIndex = metrics.CommitIndex
+				if replica.Node == q.Leader && q.State.IsRunning() {
+					replica.State = "leader"
 				}
 			}
 			sufficient = sufficient && measured
-			members = append(members, m)
+			members = append(members, replica)
 		}
 		groups[name] = rabbitmq.NewGroup(members)
 		sufficient = sufficient && !groups[name].HasLaggingReplica()
@@ -100,8 +100,8 @@ func (s *scan) groupsByMetrics(
 	return groups, sufficient
 }
 
-// quorumGroup converts the Raft group of a quorum queue into the planner's form.
-func (s *scan) quorumGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group {
+// toPlanGroup converts the Raft group of a quorum queue into the planner's form.
+func (s *scan) toPlanGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group {
 	g := plan.Group{}
 	name := info.FullName()
 	for _, node := range info.Members {

@@ -59,7 +59,8 @@ func Backup(s State) BackupPlan {
 		switch {
 		case hasLeader && !covered:
 			b.Down = append(b.Down, q.QueueID)
-		case covered && len(replicaNodes)-1 < majority(q.countOnline().voters): // Stopping one replica leaves no majority.
+		// Stopping one replica leaves no majority.
+		case covered && len(replicaNodes)-1 < majority(q.countOnlineVoters().voters):
 			b.Interrupted = append(b.Interrupted, q.QueueID)
 		}
 	}

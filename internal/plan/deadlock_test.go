@@ -108,8 +108,8 @@ func TestInterruptedFirstDeploymentResumes(t *testing.T) {
 // A node that is still starting is only waiting for a majority. It therefore counts towards that majority,
 // even if it is no longer part of the stack and will be removed afterwards, like node 4 here.
 func TestStartingLeavingNodeCountsTowardsMajority(t *testing.T) {
-	newState := func(node plan.NodeState) *plan.State {
-		return withoutData(withNodeState(withNodeState(serving(4), plan.AppStopped, 1), node, 4), 3)
+	newState := func(leavingNodeState plan.NodeState) *plan.State {
+		return withoutData(withNodeState(withNodeState(serving(4), plan.AppStopped, 1), leavingNodeState, 4), 3)
 	}
 	checkScenarios(t, []scenario{{
 		name: "a starting node counts once the other nodes are back", state: newState(plan.Starting),
@@ -216,17 +216,18 @@ func TestADrainedNodeIsChangedWhenTheOthersAreBack(t *testing.T) {
 func TestLostReplicaRecordIsNotOverwritten(t *testing.T) {
 	q0, q1 := quorum("q0", 1, 2, 5), quorum("q1", 1, 2, 3)
 	state := serving(5, q0, q1)
-	record := plan.Action{Verb: plan.RecordLostReplicas, Node: rabbit(1), Queues: []plan.QueueID{q1.QueueID},
+	recordAction := plan.Action{Verb: plan.RecordLostReplicas, Node: rabbit(1),
+		Queues: []plan.QueueID{q1.QueueID},
 		Preconditions: []plan.Condition{
 			{Predicate: plan.RecordStaysComplete, Rule: plan.RuleRecordLost, Node: rabbit(1)},
 		}}
-	d := desiredStack(plan.ScopeJoin, 1, 2, 3, 4, 5)
-	assert.Empty(t, record.Unmet(*state, d))
+	desired := desiredStack(plan.ScopeJoin, 1, 2, 3, 4, 5)
+	assert.Empty(t, recordAction.Unmet(*state, desired))
 	state.LostReplicas = []plan.LostReplicas{{Node: rabbit(1), Queues: []plan.QueueID{q0.QueueID}}}
-	assert.Empty(t, record.Unmet(*state, d), "the recorded replica is restored")
+	assert.Empty(t, recordAction.Unmet(*state, desired), "the recorded replica is restored")
 	// Remove node 1's replica of q0. The action would now drop the record of a replica that is still missing.
 	state.Queues[0].Replicas = state.Queues[0].Replicas[1:]
-	assert.Len(t, record.Unmet(*state, d), 1, "the recorded replica is still missing")
+	assert.Len(t, recordAction.Unmet(*state, desired), 1, "the recorded replica is still missing")
 }
 
 // Nodes that failed to start because of an invalid setting have not lost any data. Some of them cannot be

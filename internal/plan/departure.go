@@ -16,9 +16,9 @@ func (p *planner) refuseUnsafeDepartures() bool {
 		return false
 	}
 	p.refuseMinority(leaving)
-	recovered := &planner{Evaluator: NewEvaluator(p.afterRecovery(true), p.Desired), rules: p.rules}
-	recovered.refuseUnsafeRemovals(recovered.LeavingNodes())
-	p.Refusals = append(p.Refusals, recovered.Refusals...)
+	recoveredPlanner := &planner{Evaluator: NewEvaluator(p.afterRecovery(true), p.Desired), rules: p.rules}
+	recoveredPlanner.refuseUnsafeRemovals(recoveredPlanner.LeavingNodes())
+	p.Refusals = append(p.Refusals, recoveredPlanner.Refusals...)
 	return len(p.Refusals) > before
 }
 
@@ -74,17 +74,18 @@ func (p *planner) refuseBlockedRejoins() {
 		if n.Running() || !n.HasData.Is(false) {
 			continue
 		}
-		var minority []QueueID
+		var leaderlessQueues []QueueID
 		for i := range e.Queues {
 			if q := &e.Queues[i]; q.Replicated() && q.HasReplicaOn(n.Name) && q.Leaderless() && !p.HalfDeleted(q) {
-				minority = append(minority, q.QueueID)
+				leaderlessQueues = append(leaderlessQueues, q.QueueID)
 			}
 		}
-		others := slices.DeleteFunc(e.OfflineNodes(minority), func(other NodeName) bool { return other == n.Name })
-		if len(minority) > 0 {
+		others := slices.DeleteFunc(e.OfflineNodes(leaderlessQueues),
+			func(other NodeName) bool { return other == n.Name })
+		if len(leaderlessQueues) > 0 {
 			p.refuse(Refusal{
 				Kind: QueueMinorityOnRejoin, Rule: RuleMajority, Nodes: append([]NodeName{n.Name}, others...),
-				Queues: minority, Survivors: p.survivors(minority),
+				Queues: leaderlessQueues, Survivors: p.survivors(leaderlessQueues),
 			})
 		}
 	}
@@ -117,7 +118,7 @@ func (p *planner) refuseUnsafeRemovals(leaving []Node) {
 		p.refuse(Refusal{Kind: LastMnesiaNode, Rule: RuleMajority, Nodes: []NodeName{p.Desired.Nodes[0].Name}})
 	}
 	for _, node := range leaving {
-		var minority, halfDeleted []QueueID
+		var leaderlessQueues, halfDeleted []QueueID
 		for i := range p.Queues {
 			q := &p.Queues[i]
 			switch {
@@ -125,11 +126,12 @@ func (p *planner) refuseUnsafeRemovals(leaving []Node) {
 			case p.HalfDeleted(q):
 				halfDeleted = append(halfDeleted, q.QueueID)
 			case q.Leaderless():
-				minority = append(minority, q.QueueID)
+				leaderlessQueues = append(leaderlessQueues, q.QueueID)
 			}
 		}
 		p.refuseQueues(HalfDeletedOnRemoval, RuleReplicas, node.Name, halfDeleted)
-		p.refuseQueues(QueueMinorityOnRemoval, RuleMajority, node.Name, minority, p.OfflineNodes(minority)...)
+		p.refuseQueues(QueueMinorityOnRemoval, RuleMajority, node.Name, leaderlessQueues,
+			p.OfflineNodes(leaderlessQueues)...)
 		kind := DurableQueuesOnRemoval
 		if node.State == Down {
 			kind = DurableQueuesOnDownNode

@@ -54,7 +54,7 @@ func (p *planner) destroy() {
 // If no node is serving or known to have data, all nodes are changed together and may form a new cluster.
 // They may not form one if mayBootstrapTwice reports that this could lead to a second cluster.
 func (p *planner) orderChanges() {
-	var all, down, emptied, drained, up, added []NodeName
+	var all, down, emptied, notInService, up, added []NodeName
 	for _, want := range p.Desired.Nodes {
 		n := p.Node(want.Name)
 		all = append(all, n.Name)
@@ -62,7 +62,7 @@ func (p *planner) orderChanges() {
 		case n.inService() && p.MayBeMember(n):
 			up = append(up, n.Name)
 		case (n.Running() || n.State == StateUnknown && n.Member.Is(true)) && p.MayBeMember(n):
-			drained = append(drained, n.Name)
+			notInService = append(notInService, n.Name)
 		case n.IsNew():
 			added = append(added, n.Name)
 		case n.HasData.Is(false):
@@ -73,7 +73,7 @@ func (p *planner) orderChanges() {
 	}
 	p.add(Action{Verb: CancelReconcile})
 	switch {
-	case len(up)+len(drained) == 0 && !p.AnyNodeHasData():
+	case len(up)+len(notInService) == 0 && !p.AnyNodeHasData():
 		action := p.changeNodes(all...)
 		action.MayBootstrap = Known(!p.mayBootstrapTwice())
 		p.add(action)
@@ -84,7 +84,7 @@ func (p *planner) orderChanges() {
 			p.add(p.changeNodes(down...))
 		}
 		p.changeEach(emptied)
-		p.changeEach(drained)
+		p.changeEach(notInService)
 		p.changeEach(up)
 		p.changeEach(added)
 	}
@@ -102,14 +102,14 @@ func (p *planner) orderChanges() {
 // only on the other seeds. It would therefore miss a cluster that was formed by a node that is not a seed
 // now, but was one when it was created.
 func (p *planner) mayBootstrapTwice() bool {
-	var hasNewSeed, hasUnqueriedNode bool
+	var hasNewSeed, nonSeedMayHaveData bool
 	for _, want := range p.Desired.Nodes {
 		n := p.Node(want.Name)
 		hasNewSeed = hasNewSeed || want.Seed && !n.HasData.Is(true) && n.HasContainer.Is(false)
-		hasUnqueriedNode = hasUnqueriedNode || !want.Seed && !n.HasData.Is(false) &&
+		nonSeedMayHaveData = nonSeedMayHaveData || !want.Seed && !n.HasData.Is(false) &&
 			(n.HasContainer.Is(true) || !n.Deployed.Is(false))
 	}
-	return hasNewSeed && hasUnqueriedNode
+	return hasNewSeed && nonSeedMayHaveData
 }
 
 func (p *planner) changeEach(nodes []NodeName) {
@@ -121,20 +121,20 @@ func (p *planner) changeEach(nodes []NodeName) {
 // refuseForeignVolumes refuses to change volumes that were created from a different Pulumi state, for
 // example by a second clone, before the state was lost, or before the stack was renamed.
 func (p *planner) refuseForeignVolumes() {
-	owners := map[string][]NodeName{}
+	nodesByOwner := map[string][]NodeName{}
 	var order []string
 	for _, n := range p.Nodes {
 		owner, known := n.Owner.Get()
 		if !known || owner == "" || p.Desired.Owner == "" || owner == p.Desired.Owner {
 			continue
 		}
-		if owners[owner] == nil {
+		if nodesByOwner[owner] == nil {
 			order = append(order, owner)
 		}
-		owners[owner] = append(owners[owner], n.Name)
+		nodesByOwner[owner] = append(nodesByOwner[owner], n.Name)
 	}
 	for _, owner := range order {
-		p.refuse(Refusal{Kind: ForeignStack, Rule: RuleOwner, Nodes: owners[owner], From: owner,
+		p.refuse(Refusal{Kind: ForeignStack, Rule: RuleOwner, Nodes: nodesByOwner[owner], From: owner,
 			To: p.Desired.Owner})
 	}
 }
@@ -190,27 +190,28 @@ func (p *planner) refuseDistributionChange() {
 // refuseUpgrade refuses a release series that cannot use a node's existing data, or that requires feature
 // flags that are not enabled yet.
 func (p *planner) refuseUpgrade() {
-	nodes := map[topology.Series][]NodeName{}
-	var order []topology.Series
+	nodesBySeries := map[topology.Series][]NodeName{}
+	var otherSeries []topology.Series
 	for _, n := range p.Nodes {
 		series, known := p.SeriesOf(n)
 		if !known || series == p.Desired.Series {
 			continue
 		}
-		if nodes[series] == nil {
-			order = append(order, series)
+		if nodesBySeries[series] == nil {
+			otherSeries = append(otherSeries, series)
 		}
-		nodes[series] = append(nodes[series], n.Name)
+		nodesBySeries[series] = append(nodesBySeries[series], n.Name)
 	}
-	slices.SortFunc(order, topology.Series.Compare)
-	for _, from := range order {
+	slices.SortFunc(otherSeries, topology.Series.Compare)
+	for _, from := range otherSeries {
 		if !from.SupportsUpgradeTo(p.Desired.Series) {
-			p.refuseSeries(from, nodes[from])
+			p.refuseSeries(from, nodesBySeries[from])
 		}
 	}
-	if disabled := p.DisabledFlags(); len(order) > 0 && len(disabled) > 0 && p.AllOnSameSeries() {
-		p.refuse(Refusal{Kind: FlagsDisabled, Rule: RuleOwner, Nodes: nodes[order[0]], From: order[0].String(),
-			To: p.Desired.Series.String()})
+	if disabled := p.DisabledFlags(); len(otherSeries) > 0 && len(disabled) > 0 && p.AllOnSameSeries() {
+		p.refuse(Refusal{Kind: FlagsDisabled, Rule: RuleOwner, Nodes: nodesBySeries[otherSeries[0]],
+			From: otherSeries[0].String(),
+			To:   p.Desired.Series.String()})
 	}
 }
 
@@ -301,7 +302,7 @@ func (p *planner) refuseDepartures() {
 		return
 	}
 	// The check needs the list of queues. If that could not be read, the decision waits for it.
-	if len(p.LeavingNodes()) > 0 && p.waitUnlessListed() {
+	if len(p.LeavingNodes()) > 0 && p.waitIfQueuesUnknown() {
 		return
 	}
 	p.refuseUnsafeDepartures()
@@ -363,7 +364,7 @@ func (p *planner) refuseChangesWhileUnreachable() {
 // queues are copied again from their other replicas.
 func (p *planner) refuseMoves() {
 	// The check needs the list of queues. If that could not be read, the decision waits for it.
-	if len(p.Desired.MovedNodes) > 0 && len(p.Members) > 0 && p.waitUnlessListed() {
+	if len(p.Desired.MovedNodes) > 0 && len(p.Members) > 0 && p.waitIfQueuesUnknown() {
 		return
 	}
 	for _, name := range p.Desired.MovedNodes {

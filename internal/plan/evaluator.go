@@ -129,18 +129,18 @@ func (q *Queue) GroupSize() int {
 
 // MissingReplicas returns how many of its requested replicas the queue is missing. The request is capped at
 // the given number of nodes, because a node has at most one replica of a queue.
-func (q *Queue) MissingReplicas(nodes int) int {
+func (q *Queue) MissingReplicas(nodeCount int) int {
 	if !q.Replicated() {
 		return 0
 	}
-	return max(0, min(q.GroupSize(), nodes)-len(q.Replicas))
+	return max(0, min(q.GroupSize(), nodeCount)-len(q.Replicas))
 }
 
 // DesiredReplicas returns the number of replicas that a queue should have on the stack's nodes.
 func (e *Evaluator) DesiredReplicas(q *Queue) int { return min(q.GroupSize(), len(e.Desired.Nodes)) }
 
-// countPlaced returns the number of a queue's replicas that are on the stack's nodes.
-func (e *Evaluator) countPlaced(q *Queue) int {
+// countReplicasOnStack returns the number of a queue's replicas that are on the stack's nodes.
+func (e *Evaluator) countReplicasOnStack(q *Queue) int {
 	n := 0
 	for _, r := range q.Replicas {
 		if e.Desired.Contains(r.Node) {

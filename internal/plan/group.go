@@ -81,9 +81,9 @@ func (g Group) withRecovered(recovered map[NodeName]bool) Group {
 	return Group{Leader: g.Leader, Replicas: replicas}
 }
 
-// countOnline counts the voters of the group, and treats an online voter as available even if it has not
-// caught up.
-func (g Group) countOnline() voterCount {
+// countOnlineVoters counts the voters of the group, and treats an online voter as available even if it has
+// not caught up.
+func (g Group) countOnlineVoters() voterCount {
 	var c voterCount
 	for _, r := range g.Replicas {
 		if r.Voter.Is(false) {
@@ -99,7 +99,7 @@ func (g Group) countOnline() voterCount {
 
 // HasMajority reports whether a majority of the voters is online. A replica counts as a voter unless it is
 // known to be a non-voter.
-func (g Group) HasMajority() bool { return g.countOnline().hasMajority() }
+func (g Group) HasMajority() bool { return g.countOnlineVoters().hasMajority() }
 
 // HasLeader reports whether the group has both a leader and a majority. A leader that has lost its
 // followers still reports itself as the leader, but cannot confirm messages.

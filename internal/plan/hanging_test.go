@@ -41,8 +41,8 @@ func (c hangingCalls) Choose(label string, n int) int {
 
 func TestDelayedResetIsHarmless(t *testing.T) {
 	resets := 0
-	for seed := range uint64(600) {
-		r := model.Run(hangingCalls{rand.New(rand.NewPCG(seed, 0))}, plan.Plan)
+	for randomSeed := range uint64(600) {
+		r := model.Run(hangingCalls{rand.New(rand.NewPCG(randomSeed, 0))}, plan.Plan)
 		assert.Empty(t, r.Violation, "%s", r)
 		resets += strings.Count(r.String(), "takes effect: reset")
 	}

@@ -25,47 +25,48 @@ func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 		d.ChangedNodes = changes
 		return d
 	}
-	first := desiredStack(plan.ScopeDeployment, 1).Nodes[0].Name
+	firstNode := desiredStack(plan.ScopeDeployment, 1).Nodes[0].Name
 	refused := []plan.RefusalKind{plan.ChangeWhileUnreachable}
 	checkScenarios(t, []scenario{
 		{name: "two of three are left", state: withNodeState(serving(3), plan.Down, 3),
-			desired:  lastUnreachable(3, first),
+			desired:  lastUnreachable(3, firstNode),
 			refusals: refused},
 		{name: "four of five are left", state: withNodeState(serving(5), plan.Down, 5),
-			desired:  lastUnreachable(5, first),
+			desired:  lastUnreachable(5, firstNode),
 			refusals: refused},
 		{name: "six of seven are left, and a queue has two of three",
 			state:   withNodeState(serving(7, quorum("orders", 1, 2, 7)), plan.Down, 7),
-			desired: lastUnreachable(7, first), refusals: refused},
+			desired: lastUnreachable(7, firstNode), refusals: refused},
 		{name: "nothing changes", state: withNodeState(serving(3), plan.Down, 3), desired: lastUnreachable(3),
 			actions: []string{
 				"cancel-reconcile", "change 3", "change 1", "change 2", "form",
 			}},
 	})
-	d := plan.Plan(*withNodeState(serving(7), plan.Down, 7), lastUnreachable(7, first))
+	d := plan.Plan(*withNodeState(serving(7), plan.Down, 7), lastUnreachable(7, firstNode))
 	assert.Empty(t, d.Refusals, "six of seven are left")
-	text := plan.Plan(*withNodeState(serving(3), plan.Down, 3), lastUnreachable(3, first)).Refusals[0].Text()
+	text := plan.Plan(*withNodeState(serving(3), plan.Down, 3), lastUnreachable(3, firstNode)).Refusals[0].Text()
 	assert.Contains(t, text, "would be restarted")
 }
 
 // A node that moves to another host leaves its data behind, so it must not have the only copy of a durable
 // queue.
 func TestANodeDoesNotMoveWithADurableClassicQueue(t *testing.T) {
-	moves := desiredStack(plan.ScopeDeployment, 1, 2, 3)
-	moves.MovedNodes = []plan.NodeName{moves.Nodes[1].Name}
-	unlisted := serving(3)
-	unlisted.QueuesKnown = false
+	node2Moves := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	node2Moves.MovedNodes = []plan.NodeName{node2Moves.Nodes[1].Name}
+	queuesUnknown := serving(3)
+	queuesUnknown.QueuesKnown = false
 	checkScenarios(t, []scenario{
-		{name: "the node has the only copy of a queue", state: serving(3, classic("invoices", 2)), desired: moves,
+		{name: "the node has the only copy of a queue", state: serving(3, classic("invoices", 2)),
+			desired:  node2Moves,
 			refusals: []plan.RefusalKind{plan.DurableQueuesOnMove}},
-		{name: "the queue is on another node", state: serving(3, classic("invoices", 1)), desired: moves,
+		{name: "the queue is on another node", state: serving(3, classic("invoices", 1)), desired: node2Moves,
 			actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form"}},
 		{name: "the queue has replicas on other nodes", state: serving(3, quorum("orders", 1, 2, 3)),
-			desired: moves,
+			desired: node2Moves,
 			actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form"}},
 	})
 	// If the queues could not be listed, the planner must wait instead of allowing the move.
-	assert.NotEmpty(t, plan.Plan(*unlisted, moves).Waiting)
+	assert.NotEmpty(t, plan.Plan(*queuesUnknown, node2Moves).Waiting)
 }
 
 // A host that was removed from the stack may still be up, and only unreachable from this machine. If its

@@ -104,7 +104,7 @@ func (p *planner) resetRefusal(self Node) RefusalKind {
 // their data.
 func (p *planner) restoreReplicas(self NodeName) {
 	// The restore needs the list of queues, so wait if it could not be read.
-	if p.waitUnlessListed() {
+	if p.waitIfQueuesUnknown() {
 		return
 	}
 	lost := setOf(p.LostReplicasOf(self))

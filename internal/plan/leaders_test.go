@@ -25,7 +25,7 @@ func queuesLedBy(leaders ...int) []plan.Queue {
 // In each case, node 3 has just rejoined, and the name of the case describes its situation. want is the
 // number of queue leaders that node 3 takes from each other node.
 func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
-	elsewhere := quorum("elsewhere", 1, 2)
+	notOnNode3 := quorum("elsewhere", 1, 2)
 	behind := quorum("behind", 1, 2, 3)
 	behind.Replicas[2].CaughtUp = plan.Known(false)
 	for name, test := range map[string]struct {
@@ -38,7 +38,7 @@ func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
 			map[plan.NodeName]int{rabbit(1): 2}},
 		"a single queue keeps its leader": {serving(3, queuesLedBy(1)...), nil},
 		"already leads a queue":           {serving(3, queuesLedBy(1, 1, 1, 1, 3)...), nil},
-		"has no replicas":                 {serving(3, elsewhere, elsewhere, elsewhere), nil},
+		"has no replicas":                 {serving(3, notOnNode3, notOnNode3, notOnNode3), nil},
 		"its replicas lag":                {serving(3, behind, behind, behind), nil},
 		"classic queues cannot move":      {serving(3, classic("a", 1), classic("b", 1), classic("c", 1)), nil},
 		"no queues":                       {serving(3), nil},

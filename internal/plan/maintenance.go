@@ -24,16 +24,16 @@ func ImpactOfStop(s State, node NodeName) Impact {
 		}
 	}
 	// No node leaves the cluster, so a mirror on any other node counts as another copy.
-	anyNode := func(NodeName) bool { return true }
+	everyNodeRemains := func(NodeName) bool { return true }
 	for i := range s.Queues {
 		q := &s.Queues[i]
-		switch voters := q.countOnline().voters; {
+		switch voters := q.countOnlineVoters().voters; {
 		case q.Exclusive:
 		case q.Replicated():
 			if r, found := q.ReplicaOn(node); found && !r.Voter.Is(false) && voters-1 < majority(voters) {
 				impact.LoseMajority = append(impact.LoseMajority, q.QueueID)
 			}
-		case !q.existsOnlyOn(node, anyNode):
+		case !q.existsOnlyOn(node, everyNodeRemains):
 		case q.Durable:
 			impact.Unavailable = append(impact.Unavailable, q.QueueID)
 		default:

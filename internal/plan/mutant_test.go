@@ -35,11 +35,11 @@ func TestEveryRuleIsNeeded(t *testing.T) {
 			t.Parallel()
 			prefix := fmt.Sprintf("rule %d: ", rule)
 			for seed := range uint64(mutantSchedules) {
-				mutant := runSchedule(seed, plan.PlanWithout(rule))
-				if !strings.HasPrefix(mutant.Violation, prefix) {
+				mutantResult := runSchedule(seed, plan.PlanWithout(rule))
+				if !strings.HasPrefix(mutantResult.Violation, prefix) {
 					continue
 				}
-				t.Logf("caught by schedule %d: %s", seed, mutant.Violation)
+				t.Logf("caught by schedule %d: %s", seed, mutantResult.Violation)
 				assert.Empty(t, runSchedule(seed, plan.Plan).Violation,
 					"the unmodified planner must pass the same schedule")
 				return

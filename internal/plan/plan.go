@@ -70,7 +70,7 @@ func (p *planner) add(a Action) { p.Actions = append(p.Actions, a) }
 func (p *planner) try(a Action) bool {
 	if unmet := p.Unmet(a); len(unmet) > 0 {
 		for _, c := range unmet {
-			p.wait(p.byQueue(c)...)
+			p.wait(p.expandPerQueue(c)...)
 		}
 		return false
 	}
@@ -78,9 +78,9 @@ func (p *planner) try(a Action) bool {
 	return true
 }
 
-// byQueue expands a condition on all the queues of a node into one condition for each queue that does not
-// meet it, so that the operator sees the queues' names.
-func (p *planner) byQueue(c Condition) []Condition {
+// expandPerQueue expands a condition on all the queues of a node into one condition for each queue that
+// does not meet it, so that the operator sees the queues' names.
+func (p *planner) expandPerQueue(c Condition) []Condition {
 	perQueue, ok := map[Predicate]Predicate{QueuesKeepMajority: QueueKeepsMajority,
 		QueuesKeepReplicaCount: QueueKeepsReplicaCount}[c.Predicate]
 	if !ok {
@@ -106,9 +106,9 @@ func (p *planner) wait(conditions ...Condition) {
 	}
 }
 
-// waitUnlessListed makes the decision wait for the list of the cluster's queues if that list could not be
+// waitIfQueuesUnknown makes the decision wait for the list of the cluster's queues if that list could not be
 // read. It returns true in that case.
-func (p *planner) waitUnlessListed() bool {
+func (p *planner) waitIfQueuesUnknown() bool {
 	c := requires(QueuesListed, "")
 	if p.Holds(c) {
 		return false

@@ -309,13 +309,13 @@ func (e *Evaluator) groupSurvives(g Group, node NodeName) bool {
 	if !found || r.Online.Is(false) || r.Voter.Is(false) {
 		return true
 	}
-	c := g.countVoters(func(n NodeName) bool { return n != node && e.isAboutToStop(n) })
+	count := g.countVoters(func(n NodeName) bool { return n != node && e.isAboutToStop(n) })
 	if !r.Available() {
 		// The replica has not caught up, so stopping it does not change the count. The other voters must already
 		// be a majority.
-		return c.hasMajority()
+		return count.hasMajority()
 	}
-	return c.canSpareOneVoter()
+	return count.canSpareOneVoter()
 }
 
 func (e *Evaluator) queueKeepsMajority(q *Queue, node NodeName) bool {
@@ -334,8 +334,9 @@ func (e *Evaluator) queueKeepsMajority(q *Queue, node NodeName) bool {
 }
 
 func queueCanGrow(_ *Evaluator, q *Queue, _ NodeName) bool {
-	c := q.countVoters(noNode)
-	return q.Leader != "" && c.hasMajority() && (c.allAvailable() || c.available >= majority(c.voters+1))
+	count := q.countVoters(noNode)
+	return q.Leader != "" && count.hasMajority() &&
+		(count.allAvailable() || count.available >= majority(count.voters+1))
 }
 
 func noAlarm(e *Evaluator, q *Queue, _ NodeName) bool {

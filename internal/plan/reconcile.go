@@ -29,7 +29,7 @@ func (p *planner) reconcile() {
 
 	if !p.hasPendingWork() {
 		// The remaining steps need the list of queues, so wait if it could not be read.
-		p.waitUnlessListed()
+		p.waitIfQueuesUnknown()
 	}
 	if !p.hasPendingWork() {
 		p.startLeavingNodes(leaving)
@@ -146,14 +146,14 @@ func (p *planner) growQueues() {
 				p.wait(p.enforced(RuleReplicas.forQueue(ReplicaCaughtUp, r.Node, q.QueueID))...)
 			}
 		}
-		if p.countPlaced(q) < p.DesiredReplicas(q) {
+		if p.countReplicasOnStack(q) < p.DesiredReplicas(q) {
 			p.growQueue(q, replicaCounts)
 		}
 	}
 }
 
 // growQueue adds one replica to a queue. The map counts the replicas on each node, and is updated.
-func (p *planner) growQueue(q *Queue, load map[NodeName]int) {
+func (p *planner) growQueue(q *Queue, replicaCounts map[NodeName]int) {
 	var candidates []NodeName
 	for _, n := range p.Desired.Nodes {
 		if !q.HasReplicaOn(n.Name) && len(p.Node(n.Name).Alarms) == 0 {
@@ -173,11 +173,11 @@ func (p *planner) growQueue(q *Queue, load map[NodeName]int) {
 		return 1
 	}
 	target := slices.MinFunc(candidates, func(a, b NodeName) int {
-		return cmp.Or(cmp.Compare(priority(a), priority(b)), cmp.Compare(load[a], load[b]))
+		return cmp.Or(cmp.Compare(priority(a), priority(b)), cmp.Compare(replicaCounts[a], replicaCounts[b]))
 	})
 	added := p.try(p.addReplica(q, target))
 	if added {
-		load[target]++
+		replicaCounts[target]++
 	}
 }
 
@@ -232,7 +232,7 @@ func (p *planner) removeOrphanedReplicas() {
 	if p.hasPendingWork() {
 		return
 	}
-	byNode := map[NodeName][]*Queue{}
+	queuesByNode := map[NodeName][]*Queue{}
 	var order []NodeName
 	for i := range p.Queues {
 		q := &p.Queues[i]
@@ -243,18 +243,18 @@ func (p *planner) removeOrphanedReplicas() {
 			if !p.Node(r.Node).Member.Is(false) {
 				continue
 			}
-			if byNode[r.Node] == nil {
+			if queuesByNode[r.Node] == nil {
 				order = append(order, r.Node)
 			}
-			byNode[r.Node] = append(byNode[r.Node], q)
+			queuesByNode[r.Node] = append(queuesByNode[r.Node], q)
 		}
 	}
 	for _, node := range order {
 		if p.Desired.Contains(node) {
-			p.replaceLost(node, byNode[node])
+			p.replaceLost(node, queuesByNode[node])
 			continue
 		}
-		for _, q := range byNode[node] {
+		for _, q := range queuesByNode[node] {
 			p.try(p.removeReplica(q, node))
 		}
 	}

@@ -318,21 +318,21 @@ func isolatedState() *plan.State {
 
 // Regression: a new cookie was applied with a rolling restart, and the first node could never rejoin.
 func TestCookieChangeIsRefused(t *testing.T) {
-	d := desiredStack(plan.ScopeDeployment, 1, 2, 3)
-	d.Cookie = "another"
+	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	desired.Cookie = "another"
 	noContainers := serving(3)
 	for i := range noContainers.Nodes {
 		n := &noContainers.Nodes[i]
 		n.HasContainer, n.Cookie = plan.Known(false), plan.Maybe[string]{}
 	}
 	checkScenarios(t, []scenario{
-		{name: "refused", state: serving(3), desired: d, refusals: []plan.RefusalKind{plan.CookieChange}},
+		{name: "refused", state: serving(3), desired: desired, refusals: []plan.RefusalKind{plan.CookieChange}},
 		{
-			name: "nodes without containers start together", state: withAllStopped(noContainers), desired: d,
+			name: "nodes without containers start together", state: withAllStopped(noContainers), desired: desired,
 			actions: []string{"cancel-reconcile", "change 1 2 3", "form"},
 		},
 	})
-	text := plan.Plan(*serving(3), d).Refusals[0].Text()
+	text := plan.Plan(*serving(3), desired).Refusals[0].Text()
 	for _, want := range []string{
 		"rabbit@rabbit1, rabbit@rabbit2 and rabbit@rabbit3 would get another Erlang cookie",
 		"deploy from the clone or with the state that created the stack",
@@ -354,8 +354,8 @@ func TestCookieChangeIsRefused(t *testing.T) {
 
 // Nodes that use inter-node TLS cannot communicate with nodes that do not.
 func TestInterNodeTLSChangeIsRefused(t *testing.T) {
-	d := desiredStack(plan.ScopeDeployment, 1, 2, 3)
-	d.Distribution = topology.DistributionTLS
+	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	desired.Distribution = topology.DistributionTLS
 	withDistribution := func(state *plan.State, distribution string, nodes ...int) *plan.State {
 		for _, n := range nodes {
 			nodeOf(state, n).Distribution = plan.Known(distribution)
@@ -369,13 +369,14 @@ func TestInterNodeTLSChangeIsRefused(t *testing.T) {
 	alone.Distribution = topology.DistributionTLS
 	refused := []plan.RefusalKind{plan.DistributionChange}
 	checkScenarios(t, []scenario{
-		{name: "refused", state: plain(serving(3)), desired: d, refusals: refused},
+		{name: "refused", state: plain(serving(3)), desired: desired, refusals: refused},
 		{
-			name: "nodes that are stopped start together", state: withAllStopped(plain(serving(3))), desired: d,
+			name: "nodes that are stopped start together", state: withAllStopped(plain(serving(3))), desired: desired,
 			actions: []string{"cancel-reconcile", "change 1 2 3", "form"},
 		},
 		{
-			name: "unchanged", state: withDistribution(serving(3), topology.DistributionTLS, 1, 2, 3), desired: d,
+			name: "unchanged", state: withDistribution(serving(3), topology.DistributionTLS, 1, 2, 3),
+			desired: desired,
 			actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form"},
 		},
 		{
@@ -383,7 +384,7 @@ func TestInterNodeTLSChangeIsRefused(t *testing.T) {
 			actions: []string{"cancel-reconcile", "change 1", "form"},
 		},
 	})
-	text := plan.Plan(*plain(serving(3)), d).Refusals[0].Text()
+	text := plan.Plan(*plain(serving(3)), desired).Refusals[0].Text()
 	assert.Contains(t, text, "rabbit@rabbit2 and rabbit@rabbit3 would connect to other nodes over TLS")
 	assert.Contains(t, text, "docker stop warren-dev-rabbit1 warren-dev-rabbit2 warren-dev-rabbit3")
 }
@@ -402,14 +403,14 @@ func TestEmptyNodesDoNotFormClusterWhileDataExists(t *testing.T) {
 		plan.Node{Name: rabbit(3), HasData: plan.Known(true)})}
 	// In the next two states, node 3 has data but is not a member. The data is either from another cluster, or
 	// from the running cluster, whose ID is "cluster".
-	foreign := serving(2)
-	foreign.Nodes = append(foreign.Nodes, plan.Node{
+	foreignData := serving(2)
+	foreignData.Nodes = append(foreignData.Nodes, plan.Node{
 		Name: rabbit(3), State: plan.Down, Member: plan.Known(false), HasData: plan.Known(true),
 		ClusterID: plan.Known("older"),
 	})
-	removed := serving(2)
-	removed.Nodes = append(removed.Nodes, foreign.Nodes[2])
-	removed.Nodes[2].ClusterID = plan.Known("cluster")
+	removedNode := serving(2)
+	removedNode.Nodes = append(removedNode.Nodes, foreignData.Nodes[2])
+	removedNode.Nodes[2].ClusterID = plan.Known("cluster")
 	waiting := []string{"all other seeds report that they are empty, and no other node has data"}
 	start := desiredStack(plan.ScopeStart, 1, 2, 3)
 	startAfterStackHadData := desiredStack(plan.ScopeStart, 1, 2, 3)
@@ -428,9 +429,9 @@ func TestEmptyNodesDoNotFormClusterWhileDataExists(t *testing.T) {
 			desired: withSelf(startAfterStackHadData, 1),
 			waiting: []string{"the stack had no data when the container of rabbit@rabbit1 was created"},
 		},
-		{name: "data from another cluster is not set aside", state: foreign, desired: withSelf(start, 3),
+		{name: "data from another cluster is not set aside", state: foreignData, desired: withSelf(start, 3),
 			actions: []string{"start 3"}},
-		{name: "data of a removed node is set aside", state: removed, desired: withSelf(start, 3),
+		{name: "data of a removed node is set aside", state: removedNode, desired: withSelf(start, 3),
 			actions: []string{"set-data-aside 3"}},
 	})
 }

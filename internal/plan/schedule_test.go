@@ -89,7 +89,7 @@ func TestNoScheduleBreaksARule(t *testing.T) {
 	setFlag(t, "rapid.checks", strconv.Itoa(perWorker))
 	var mu sync.Mutex
 	outcomes := map[string]int{}
-	verbs := map[plan.Verb]int{}
+	actionCounts := map[plan.Verb]int{}
 	t.Run("schedules", func(t *testing.T) {
 		for i := range workers {
 			t.Run(strconv.Itoa(i+1), func(t *testing.T) {
@@ -99,7 +99,7 @@ func TestNoScheduleBreaksARule(t *testing.T) {
 					defer mu.Unlock()
 					outcomes[r.End]++
 					for verb, n := range r.Actions {
-						verbs[verb] += n
+						actionCounts[verb] += n
 					}
 				})
 			})
@@ -111,6 +111,6 @@ func TestNoScheduleBreaksARule(t *testing.T) {
 	}
 	t.Logf("%d schedules ended: %v", total, outcomes)
 	assert.GreaterOrEqual(t, total, schedules, "schedules that ran")
-	t.Logf("actions: %v", verbs)
+	t.Logf("actions: %v", actionCounts)
 	assert.Greater(t, outcomes["done"], schedules/4, "too few schedules reached the desired state")
 }

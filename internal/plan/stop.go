@@ -23,7 +23,7 @@ func (p *planner) stop() {
 		// The node has booted but its state is unclear. It may be serving, or it may be drained, which takes a
 		// while to detect before RabbitMQ 3.11.
 		if p.Desired.DeadlinePassed {
-			p.stopAnyway(stopAction)
+			p.stopWithoutWaiting(stopAction)
 		} else {
 			p.wait(requires(IsRunning, self.Name))
 		}
@@ -43,8 +43,8 @@ func (p *planner) stop() {
 	}
 }
 
-// stopAnyway tries to drain a node, and stops it whether or not the drain succeeds.
-func (p *planner) stopAnyway(stopAction Action) {
+// stopWithoutWaiting tries to drain a node, and stops it whether or not the drain succeeds.
+func (p *planner) stopWithoutWaiting(stopAction Action) {
 	p.add(Action{Verb: DrainNode, Node: stopAction.Node, BestEffort: true})
 	p.add(stopAction)
 }
@@ -54,7 +54,7 @@ func (p *planner) stopAnyway(stopAction Action) {
 func (p *planner) stopServing(self Node, stopAction Action) {
 	drain := p.drainToStop(self.Name)
 	if p.Desired.DeadlinePassed {
-		p.stopAnyway(stopAction)
+		p.stopWithoutWaiting(stopAction)
 		return
 	}
 	if unmet := p.Unmet(drain); len(unmet) > 0 {

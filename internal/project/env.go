@@ -86,9 +86,9 @@ func Env(ctx context.Context, root string) map[string]string {
 			env["PATH"] = ToolsDir(root) + ":" + filepath.Join(root, "bin") + ":" + path
 		}
 		// Warren's own Pulumi, and its own build of the Docker plugin, store their plugins in the project.
-		plugins := filepath.Join(root, ".warren", "pulumi")
-		if exists(filepath.Join(ToolsDir(root), "pulumi")) || exists(filepath.Join(plugins, "plugins")) {
-			env["PULUMI_HOME"] = plugins
+		pulumiHome := filepath.Join(root, ".warren", "pulumi")
+		if exists(filepath.Join(ToolsDir(root), "pulumi")) || exists(filepath.Join(pulumiHome, "plugins")) {
+			env["PULUMI_HOME"] = pulumiHome
 		}
 		if Backend(root) == "" {
 			env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(dataDirectory, "state")
@@ -124,7 +124,7 @@ func Activate(ctx context.Context, root string) (map[string]string, error) {
 			return nil, fmt.Errorf("creating the passphrase for the stacks' secrets: %w", err)
 		}
 	}
-	if host := contextHost(ctx); host != "" {
+	if host := dockerContextAddress(ctx); host != "" {
 		env["DOCKER_HOST"] = host
 	}
 	for name, value := range env {
@@ -189,10 +189,10 @@ func createPassphrase(file string) error {
 	return nil
 }
 
-// contextHost returns the address of the engine that was selected with `docker context use`, which Pulumi
-// ignores. It returns an empty string if the environment selects an engine, or if the default context is in
-// use.
-func contextHost(ctx context.Context) string {
+// dockerContextAddress returns the address of the engine that was selected with `docker context use`, which
+// Pulumi ignores. It returns an empty string if the environment selects an engine, or if the default
+// context is in use.
+func dockerContextAddress(ctx context.Context) string {
 	if os.Getenv("DOCKER_CONTEXT") != "" {
 		return ""
 	}

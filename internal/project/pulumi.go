@@ -115,16 +115,16 @@ func extract(archive []byte, name, file string) error {
 	if err != nil {
 		return err
 	}
-	files := tar.NewReader(unzipped)
+	tarReader := tar.NewReader(unzipped)
 	for {
-		header, err := files.Next()
+		header, err := tarReader.Next()
 		if err != nil {
 			return fmt.Errorf("looking for %s in the archive: %w", name, err)
 		}
 		if header.Name != name {
 			continue
 		}
-		content, err := io.ReadAll(files)
+		content, err := io.ReadAll(tarReader)
 		if err != nil {
 			return err
 		}

@@ -21,13 +21,13 @@ import (
 func TestPulumiIsDownloadedOnceIfItsChecksumIsKnown(t *testing.T) {
 	var archive bytes.Buffer
 	zipped := gzip.NewWriter(&archive)
-	files := tar.NewWriter(zipped)
+	tarWriter := tar.NewWriter(zipped)
 	for _, name := range []string{"pulumi/pulumi-watch", "pulumi/pulumi"} {
-		require.NoError(t, files.WriteHeader(&tar.Header{Name: name, Size: int64(len(name))}))
-		_, err := io.WriteString(files, name)
+		require.NoError(t, tarWriter.WriteHeader(&tar.Header{Name: name, Size: int64(len(name))}))
+		_, err := io.WriteString(tarWriter, name)
 		require.NoError(t, err)
 	}
-	require.NoError(t, files.Close())
+	require.NoError(t, tarWriter.Close())
 	require.NoError(t, zipped.Close())
 	var requested []string
 	mirror := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

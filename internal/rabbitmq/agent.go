@@ -41,18 +41,18 @@ func ForAgent(cookie string, tools Tools, dial Dialer) *Client {
 	if dial == nil {
 		dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
 	}
-	return network{dial, topology.ReachPath, topology.AuthorityPath}.client(cookie, tools)
+	return agentNetwork{dial, topology.ReachPath, topology.AuthorityPath}.client(cookie, tools)
 }
 
-// network connects an agent to the nodes. The file at reachPath describes how to reach nodes on other
+// agentNetwork connects an agent to the nodes. The file at reachPath describes how to reach nodes on other
 // hosts, and the file at caPath contains the CA that verifies them. Both can change while the agent is
 // running.
-type network struct {
+type agentNetwork struct {
 	dial              Dialer
 	reachPath, caPath string
 }
 
-func (n network) client(cookie string, tools Tools) *Client {
+func (n agentNetwork) client(cookie string, tools Tools) *Client {
 	return New(Config{
 		Username: topology.AgentUsername, Password: topology.Secrets{ErlangCookie: cookie}.AgentPassword(),
 		Locate: n.locate, Tools: tools, Timeout: agentTimeout, ListTimeout: agentListTimeout,
@@ -64,7 +64,7 @@ func (n network) client(cookie string, tools Tools) *Client {
 }
 
 // readReach reads the file that describes how to reach the nodes.
-func (n network) readReach() (topology.Reach, error) {
+func (n agentNetwork) readReach() (topology.Reach, error) {
 	var r topology.Reach
 	text, err := os.ReadFile(n.reachPath)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -80,7 +80,7 @@ func (n network) readReach() (topology.Reach, error) {
 }
 
 // locate returns the address at which a container's port can be reached, and whether it requires TLS.
-func (n network) locate(host string, port int) (address string, overTLS bool, err error) {
+func (n agentNetwork) locate(host string, port int) (address string, overTLS bool, err error) {
 	r, err := n.readReach()
 	if err != nil {
 		return "", false, err
@@ -91,7 +91,7 @@ func (n network) locate(host string, port int) (address string, overTLS bool, er
 
 // dialTLS connects to a node on another host. It fails before sending any data unless the node presents a
 // certificate for its name from the stack's CA.
-func (n network) dialTLS(ctx context.Context, network, address string) (net.Conn, error) {
+func (n agentNetwork) dialTLS(ctx context.Context, network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	r, err := n.readReach()

@@ -59,7 +59,7 @@ func newMultiHostClient(
 	require.NoError(t, err)
 
 	client := &multiHostClient{
-		server:    &fakeAPI{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword(), users: "[]"},
+		server:    &fakeAPI{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword(), usersJSON: "[]"},
 		directory: t.TempDir(),
 	}
 	plain := httptest.NewServer(client.server)
@@ -95,9 +95,9 @@ func (client *multiHostClient) write(t *testing.T, name, text string) {
 
 func newTestCA(t *testing.T) *certificate.Authority {
 	t.Helper()
-	client, err := certificate.ReadAuthority(newCAPair(t))
+	authority, err := certificate.ReadAuthority(newCAPair(t))
 	require.NoError(t, err)
-	return client
+	return authority
 }
 
 func TestNodesOnOtherHostsAreQueriedOverTLS(t *testing.T) {

@@ -103,7 +103,7 @@ func (c *Client) Do(
 		}
 		defer response.Body.Close()
 		if response.StatusCode/100 != 2 {
-			return statusError(method, path, response)
+			return newStatusError(method, path, response)
 		}
 		if result != nil {
 			if err := json.NewDecoder(response.Body).Decode(result); err != nil {
@@ -156,7 +156,7 @@ func (t apiTransport) RoundTrip(request *http.Request) (response *http.Response,
 		}
 		defer response.Body.Close()
 		if response.StatusCode == http.StatusUnauthorized { // rabbit-hole would turn this into an untyped error.
-			return statusError(request.Method, path, response)
+			return newStatusError(request.Method, path, response)
 		}
 		body, err := io.ReadAll(response.Body)
 		response.Body = io.NopCloser(bytes.NewReader(body))
@@ -206,9 +206,9 @@ func requestError(method, path string, err error) error {
 	return fmt.Errorf("%s /api/%s: %w", method, path, err)
 }
 
-// statusError converts an unsuccessful response to a [StatusError]. If the body gives no reason, the
+// newStatusError converts an unsuccessful response to a [StatusError]. If the body gives no reason, the
 // standard text of the HTTP status is used.
-func statusError(method, path string, response *http.Response) error {
+func newStatusError(method, path string, response *http.Response) error {
 	const limit = 64 << 10
 	body := struct{ Reason any }{http.StatusText(response.StatusCode)}
 	_ = json.NewDecoder(io.LimitReader(response.Body, limit)).Decode(&body) // Not every response is JSON.

@@ -38,7 +38,7 @@ type fakeAPI struct {
 	// /api/users.
 	detailedMetrics   string
 	aggregatedMetrics string
-	users             string
+	usersJSON         string
 	// imported records the definitions that were imported.
 	imported []string
 }
@@ -60,7 +60,7 @@ func (s *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.URL.Path == "/api/whoami":
 	case r.URL.Path == "/api/users":
-		fmt.Fprint(w, s.users)
+		fmt.Fprint(w, s.usersJSON)
 	case r.URL.Path == "/api/definitions":
 		text, _ := io.ReadAll(r.Body)
 		s.imported = append(s.imported, string(text))

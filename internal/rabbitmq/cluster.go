@@ -30,8 +30,8 @@ type Node struct {
 	DiskFreeLimit Reading  `json:"disk_free_limit"`
 	UptimeMillis  Reading  `json:"uptime"`
 	// These are the number of file descriptors in use, and their limit.
-	Descriptors    Reading `json:"fd_used"`
-	MaxDescriptors Reading `json:"fd_total"`
+	FileDescriptors    Reading `json:"fd_used"`
+	MaxFileDescriptors Reading `json:"fd_total"`
 	// Processes and MaxProcesses are the number of Erlang processes, and their limit.
 	Processes    Reading `json:"proc_used"`
 	MaxProcesses Reading `json:"proc_total"`

@@ -4,5 +4,5 @@ package rabbitmq
 // locations. The file at reachPath describes how to reach nodes on other hosts, and the file at caPath
 // contains the CA certificate that verifies those nodes.
 func ForAgentWithFiles(cookie string, tools Tools, dial Dialer, reachPath, caPath string) *Client {
-	return network{dial, reachPath, caPath}.client(cookie, tools)
+	return agentNetwork{dial, reachPath, caPath}.client(cookie, tools)
 }

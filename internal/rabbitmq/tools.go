@@ -13,8 +13,8 @@ import (
 
 // These are RabbitMQ's command-line tools. Each call starts an Erlang VM, which takes a second of CPU time.
 const (
-	CTL     = "rabbitmqctl"
-	Upgrade = "rabbitmq-upgrade"
+	CTL         = "rabbitmqctl"
+	UpgradeTool = "rabbitmq-upgrade"
 )
 
 // toolTimeout limits a command whose context has no deadline.

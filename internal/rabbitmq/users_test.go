@@ -25,7 +25,7 @@ func TestAdministratorIsImportedOnce(t *testing.T) {
 		"already imported, more tags": {`[{"name":"admin","tags":["x","warren-1","administrator"]}]`, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := &fakeAPI{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword(), users: test.users}
+			s := &fakeAPI{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword(), usersJSON: test.users}
 			client, _ := newTestClient(t, s)
 			has, err := client.HasUsers(t.Context(), node, definitions)
 			require.NoError(t, err)

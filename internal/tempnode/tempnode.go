@@ -48,17 +48,17 @@ func Create(ctx context.Context, docker *engine.Client, o Options) (*Node, error
 	if o.Data.Type == "" {
 		o.Data.Type = mount.TypeVolume
 	}
-	host := &container.HostConfig{
+	hostConfig := &container.HostConfig{
 		NetworkMode: network.NetworkNone, ExtraHosts: []string{o.Name + ":127.0.0.1"},
 		Mounts: []mount.Mount{o.Data},
 	}
-	host.Memory = o.Memory
-	host.MemorySwap = o.Memory
-	host.CPUShares = 256 // A cluster node has 1024 shares, so it takes priority.
+	hostConfig.Memory = o.Memory
+	hostConfig.MemorySwap = o.Memory
+	hostConfig.CPUShares = 256 // A cluster node has 1024 shares, so it takes priority.
 	id, remove, err := docker.RunTethered(ctx, &container.Config{
 		Image: o.Image, Hostname: o.Name, User: "root",
 		Labels: map[string]string{topology.LabelRole: topology.RoleTemporaryNode},
-	}, host)
+	}, hostConfig)
 	if err != nil {
 		return nil, fmt.Errorf("starting a container for the temporary node %s: %w", o.Name, err)
 	}

@@ -45,7 +45,7 @@ type Options struct {
 // Comparisons returns all comparisons in the order in which they run. Comparisons that need the same stacks
 // are adjacent.
 func Comparisons(o Options) []Comparison {
-	return slices.Concat(throughput(), outages(), []Comparison{
+	return slices.Concat(throughputComparisons(), outages(), []Comparison{
 		falseAlarms(), startup(), deployments(), queueTypes(), manyQueues(o), repairTimes(o.Scale),
 		statusCost(o.Scale),
 	})
@@ -117,7 +117,7 @@ func (b *Bench) compare(ctx context.Context, c Comparison) {
 				skipped[side.Name] = true
 				b.record(Sample{Missing: err.Error()})
 			default:
-				row := result.row(side.Name)
+				row := result.findOrAddRow(side.Name)
 				row.Errors = append(row.Errors, err.Error())
 				b.logf("  %s FAILED: %v", side.Name, err)
 				b.removeScratch(ctx) // The stack is in an unknown state after a failure.

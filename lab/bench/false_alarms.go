@@ -67,7 +67,7 @@ type stressor struct {
 var stressors = []stressor{
 	{"full load on all cores", overload},
 	{"long garbage collections", collectGarbage},
-	{"round trips of 200 ms", slowDown},
+	{"round trips of 200 ms", slowDownNetwork},
 	{"nodes that freeze for 2 s", freeze},
 }
 
@@ -175,13 +175,13 @@ func (counter *alarmCounter) count(ctx context.Context) (map[string]float64, err
 		if err != nil {
 			return nil, err
 		}
-		values[alarmLinksLost] += float64(len(linkLost.FindAllString(log, -1)))
+		values[alarmLinksLost] += float64(len(linkLostPattern.FindAllString(log, -1)))
 	}
 	log, err := counter.cluster.Logs(ctx, counter.cluster.Outputs().LoadBalancer.Container, counter.began, now)
 	if err != nil {
 		return nil, err
 	}
-	values[alarmServersDown] = float64(len(serverDown.FindAllString(log, -1)))
+	values[alarmServersDown] = float64(len(serverDownPattern.FindAllString(log, -1)))
 	values[alarmConnectionsLost] = float64(countDisconnected(counter.recorder.History()))
 	values[alarmTotal] = values[alarmElections] + values[alarmLinksLost] + values[alarmServersDown] +
 		values[alarmConnectionsLost]
@@ -189,13 +189,13 @@ func (counter *alarmCounter) count(ctx context.Context) (map[string]float64, err
 }
 
 var (
-	// linkLost matches the line that a node logs when it loses contact with another node. Both nodes log each
-	// lost link.
-	linkLost = regexp.MustCompile(`node \S+ down: `)
-	// serverDown matches the line that HAProxy logs when it takes a server out of service. HAProxy reports the
-	// same event a second time, as a warning on standard error. To count each event once, the pattern requires
-	// "Server" to follow Docker's timestamp directly, which excludes the warning.
-	serverDown = regexp.MustCompile(`(?m)^\S+ Server amqp/\S+ is DOWN`)
+	// linkLostPattern matches the line that a node logs when it loses contact with another node. Both nodes
+	// log each lost link.
+	linkLostPattern = regexp.MustCompile(`node \S+ down: `)
+	// serverDownPattern matches the line that HAProxy logs when it takes a server out of service. HAProxy
+	// reports the same event a second time, as a warning on standard error. To count each event once, the
+	// pattern requires "Server" to follow Docker's timestamp directly, which excludes the warning.
+	serverDownPattern = regexp.MustCompile(`(?m)^\S+ Server amqp/\S+ is DOWN`)
 )
 
 // countDisconnected returns the number of times that a client lost its connection.
@@ -209,8 +209,9 @@ func countDisconnected(h history.History) int {
 	return lost
 }
 
-// raftTerm matches the current term of a Raft group in a node's metrics. The labels identify the group.
-var raftTerm = regexp.MustCompile(`(?m)^rabbitmq_(?:detailed_)?raft_term(?:_total)?(\{[^}]*\}) ([0-9.e+]+)$`)
+// raftTermPattern matches the current term of a Raft group in a node's metrics. The labels identify the
+// group.
+var raftTermPattern = regexp.MustCompile(`(?m)^rabbitmq_(?:detailed_)?raft_term(?:_total)?(\{[^}]*\}) ([0-9.e+]+)$`)
 
 // raftTerms returns the highest term that any node reports for each Raft group, including the metadata
 // store. Every election starts a new term.
@@ -224,7 +225,7 @@ func raftTerms(ctx context.Context, c *cluster.Cluster) (map[string]float64, err
 		if err != nil {
 			return nil, err
 		}
-		for _, match := range raftTerm.FindAllStringSubmatch(metrics, -1) {
+		for _, match := range raftTermPattern.FindAllStringSubmatch(metrics, -1) {
 			var term float64
 			if _, err := fmt.Sscan(match[2], &term); err != nil {
 				return nil, fmt.Errorf("parsing the metrics of %s: %w", node.Name, err)
@@ -304,8 +305,8 @@ func collectGarbage(ctx context.Context, _ *Bench, counters []*alarmCounter) err
 	return group.Wait()
 }
 
-// slowDown adds latency to the network between the nodes of each cluster.
-func slowDown(ctx context.Context, b *Bench, counters []*alarmCounter) error {
+// slowDownNetwork adds latency to the network between the nodes of each cluster.
+func slowDownNetwork(ctx context.Context, b *Bench, counters []*alarmCounter) error {
 	slow, err := fault.Find("slow-network")
 	if err != nil {
 		return err

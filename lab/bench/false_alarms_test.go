@@ -99,19 +99,19 @@ func TestInterruptedFreezeLeavesNoNodeFrozen(t *testing.T) {
 }
 
 // The benchmark counts false alarms by searching logs. A log can contain several lines about the same
-// event, and the patterns linkLost and serverDown must each match only one of those lines.
+// event, and the patterns linkLostPattern and serverDownPattern must each match only one of those lines.
 func TestAlarmsInLogs(t *testing.T) {
 	//nolint:lll // test data
 	nodeLog := `2026-11-23T03:04:40Z 2026-11-23 03:04:40.630761+00:00 [info] <0.886.0> rabbit on node rabbit@rabbit2 down
 2026-11-23T03:04:40Z 2026-11-23 03:04:40.796795+00:00 [info] <0.886.0> node rabbit@rabbit2 down: connection_closed
 `
-	assert.Len(t, linkLost.FindAllString(nodeLog, -1), 1)
+	assert.Len(t, linkLostPattern.FindAllString(nodeLog, -1), 1)
 	balancerLog := `2026-11-23T03:04:40Z [WARNING]  (9) : Server amqp/rabbit2 is DOWN, reason: Layer4 timeout, check duration: 501ms.
 2026-11-23T03:04:40Z Server amqp/rabbit2 is DOWN, reason: Layer4 timeout, check duration: 501ms.
 2026-11-23T03:04:40Z Server accepting/rabbit2 is DOWN, reason: Layer4 timeout, check duration: 501ms.
 2026-11-23T03:04:50Z Server amqp/rabbit2 is UP, reason: Layer4 check passed.
 `
-	assert.Len(t, serverDown.FindAllString(balancerLog, -1), 1)
+	assert.Len(t, serverDownPattern.FindAllString(balancerLog, -1), 1)
 }
 
 func TestTermsInMetrics(t *testing.T) {
@@ -120,9 +120,9 @@ rabbitmq_raft_term{module="rabbit_khepri",ra_system="coordination"} 2.0
 rabbitmq_raft_term{queue="a",vhost="/"} 3.0
 rabbitmq_raft_term_and_voted_for_updates{module="rabbit_khepri",ra_system="coordination"} 9.0
 `
-	matches := raftTerm.FindAllStringSubmatch(metrics, -1)
+	matches := raftTermPattern.FindAllStringSubmatch(metrics, -1)
 	assert.Len(t, matches, 2)
-	// The second submatch of raftTerm is the value of the metric.
+	// The second submatch of raftTermPattern is the value of the metric.
 	assert.Equal(t, "3.0", matches[1][2])
 }
 

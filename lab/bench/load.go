@@ -221,8 +221,8 @@ func (m *meter) awaitTurn(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// confirm counts a confirmed message. It records the latency of every eighth message.
-func (m *meter) confirm(latency time.Duration) {
+// countConfirm counts a confirmed message. It records the latency of every eighth message.
+func (m *meter) countConfirm(latency time.Duration) {
 	if !m.counting.Load() {
 		return
 	}
@@ -234,7 +234,7 @@ func (m *meter) confirm(latency time.Duration) {
 	}
 }
 
-func (m *meter) deliver() {
+func (m *meter) countDelivery() {
 	if m.counting.Load() {
 		m.delivered.Add(1)
 	}

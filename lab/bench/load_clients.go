@@ -25,13 +25,13 @@ func (warrenClient) Produce(ctx context.Context, endpoint, queue string, l load,
 		return err
 	}
 	confirmations := make(chan *clients.Confirmation, l.Window)
-	confirmed := make(chan struct{})
+	confirmsCollected := make(chan struct{})
 	go func() {
-		defer close(confirmed)
+		defer close(confirmsCollected)
 		for c := range confirmations {
 			<-c.Done()
 			if c.Err() == nil {
-				m.confirm(c.Latency())
+				m.countConfirm(c.Latency())
 			}
 		}
 	}()
@@ -47,7 +47,7 @@ func (warrenClient) Produce(ctx context.Context, endpoint, queue string, l load,
 	closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer cancel()
 	closeErr := p.Close(closeCtx)
-	<-confirmed
+	<-confirmsCollected
 	if ctx.Err() != nil {
 		return nil // Errors caused by the end of the measurement are expected.
 	}
@@ -60,7 +60,7 @@ func (warrenClient) Produce(ctx context.Context, endpoint, queue string, l load,
 // Consume implements loadClient.
 func (warrenClient) Consume(ctx context.Context, endpoint, queue string, l load, m *meter) error {
 	handle := func(context.Context, clients.Delivery) error {
-		m.deliver()
+		m.countDelivery()
 		return nil
 	}
 	c, err := clients.NewConsumer([]string{endpoint}, queue, handle,
@@ -126,7 +126,7 @@ func (bareClient) Produce(ctx context.Context, endpoint, queue string, l load, m
 		defer close(confirmed)
 		for f := range pending {
 			if f.confirmation.Wait() {
-				m.confirm(time.Since(f.sent))
+				m.countConfirm(time.Since(f.sent))
 			}
 			<-window
 		}
@@ -176,7 +176,7 @@ func (bareClient) Consume(ctx context.Context, endpoint, queue string, l load, m
 			if !open {
 				return errors.New("amqp091-go lost its connection")
 			}
-			m.deliver()
+			m.countDelivery()
 			if err := d.Ack(false); err != nil {
 				return fmt.Errorf("acknowledging with amqp091-go: %w", err)
 			}

@@ -37,7 +37,7 @@ func TestTakingTurnsCancelsOutBrokerSlowdown(t *testing.T) {
 					// mutex.
 					if m.turnLock.TryRLock() {
 						m.turnLock.RUnlock()
-						m.confirm(cost)
+						m.countConfirm(cost)
 					}
 				}
 			})

@@ -75,11 +75,11 @@ func loadAverage() float64 {
 func cpuUsage(work func()) float64 {
 	// ticks returns the CPU time since boot, in clock ticks: the busy time, and the total including idle time.
 	ticks := func() (used, all float64) {
-		var user, nice, system, idle, waiting, interrupts, soft float64
+		var user, nice, system, idle, ioWait, interrupts, softInterrupts float64
 		_, _ = fmt.Sscan(readField("/proc/stat", "cpu", " "),
-			&user, &nice, &system, &idle, &waiting, &interrupts, &soft)
-		used = user + nice + system + interrupts + soft
-		return used, used + idle + waiting
+			&user, &nice, &system, &idle, &ioWait, &interrupts, &softInterrupts)
+		used = user + nice + system + interrupts + softInterrupts
+		return used, used + idle + ioWait
 	}
 	usedBefore, allBefore := ticks()
 	work()

@@ -200,9 +200,9 @@ func (r *failoverRun) injectFaults(ctx context.Context) error {
 			err = r.kill(ctx)
 		case r.workload.Queue.Count == 1: // The outage benchmarks cover the remaining faults.
 		case name == "leader-isolated":
-			err = r.disconnect(ctx, name, pauseIsolated)
+			err = r.makeUnreachable(ctx, name, pauseIsolated)
 		case name == "leader-paused":
-			err = r.disconnect(ctx, name, pauseFrozen)
+			err = r.makeUnreachable(ctx, name, pauseFrozen)
 		case name == "roll":
 			err = r.rollingRestart(ctx)
 		}
@@ -217,7 +217,7 @@ func (r *failoverRun) injectFaults(ctx context.Context) error {
 // windows.
 func (r *failoverRun) kill(ctx context.Context) error {
 	for range min(maxKills, r.bench.Repetitions) {
-		before, err := r.spreadLeaders(ctx)
+		termsBefore, err := r.spreadLeaders(ctx)
 		if err != nil {
 			return err
 		}
@@ -227,19 +227,19 @@ func (r *failoverRun) kill(ctx context.Context) error {
 		}
 		r.pauseWindows = append(r.pauseWindows, pauseWindow{pauseKilled, killedAt, restartedAt},
 			pauseWindow{pauseRejoining, restartedAt, time.Now()})
-		after, err := r.sumTerms(ctx, "")
+		termsAfter, err := r.sumTerms(ctx, "")
 		if err != nil {
 			return err
 		}
 		// The leaders were spread evenly, so the killed node hosted about a third of them.
-		r.record(termsPer100Leaders, 100*(after-before)/max(1, float64(r.workload.Queue.Count)/3))
+		r.record(termsPer100Leaders, 100*(termsAfter-termsBefore)/max(1, float64(r.workload.Queue.Count)/3))
 	}
 	return nil
 }
 
-// disconnect injects a fault that makes a node unreachable without killing it. A single window covers both
-// the fault and the recovery.
-func (r *failoverRun) disconnect(ctx context.Context, name string, metric Metric) error {
+// makeUnreachable injects a fault that makes a node unreachable without killing it. A single window covers
+// both the fault and the recovery.
+func (r *failoverRun) makeUnreachable(ctx context.Context, name string, metric Metric) error {
 	if _, err := r.spreadLeaders(ctx); err != nil {
 		return err
 	}
@@ -300,9 +300,11 @@ func (r *failoverRun) sumTerms(ctx context.Context, prelude string) (float64, er
 
 // inject injects a fault on the node that leads the first queue, and then heals the fault. It returns the
 // times at which the injection and the healing started.
-func (r *failoverRun) inject(ctx context.Context, name string) (injected, healed time.Time, err error) {
+func (r *failoverRun) inject(
+	ctx context.Context, name string,
+) (injected, healingStarted time.Time, err error) {
 	r.bench.logf("  %s: %s", r.row, name)
 	injected = time.Now()
-	healed, err = injectAndHeal(ctx, r.stack.cluster, name, r.workload.Queue.Name, r.bench.FaultDuration)
-	return injected, healed, err
+	healingStarted, err = injectAndHeal(ctx, r.stack.cluster, name, r.workload.Queue.Name, r.bench.FaultDuration)
+	return injected, healingStarted, err
 }

@@ -35,20 +35,21 @@ const (
 
 // These are the row names of the outage comparisons.
 const (
-	rowWarren     = "Warren"
-	rowOnIsolated = "Warren, on the isolated node"
-	rowStock      = "stock settings, Warren's client"
-	rowGoRabbitMQ = "Warren's cluster, go-rabbitmq v0.15.0"
+	rowWarren               = "Warren"
+	rowWarrenOnIsolatedNode = "Warren, on the isolated node"
+	rowStock                = "stock settings, Warren's client"
+	rowGoRabbitMQ           = "Warren's cluster, go-rabbitmq v0.15.0"
 )
 
 // outages returns the comparisons that measure how long confirms and deliveries stop during a fault. The
 // bound of each claim is in seconds or, if Against is set, a multiple of that row's median.
 func outages() []Comparison {
-	isolated := outage("leader-isolated", "The leader's node is isolated from its peers, but clients can "+
-		"still reach it. Clients that connect directly start on a healthy node, unless the row name indicates "+
-		"otherwise.",
+	isolated := outageComparison("leader-isolated",
+		"The leader's node is isolated from its peers, but clients can "+
+			"still reach it. Clients that connect directly start on a healthy node, unless the row name indicates "+
+			"otherwise.",
 		outageClaims(4, 4)...)
-	for _, row := range []string{rowWarren, rowOnIsolated} {
+	for _, row := range []string{rowWarren, rowWarrenOnIsolatedNode} {
 		isolated.Claims = append(isolated.Claims,
 			Claim{Row: row, Metric: "confirms, any node", Against: rowGoRabbitMQ, AtMost: 1.1},
 			Claim{Row: row, Metric: "deliveries, any node", Against: rowGoRabbitMQ, AtMost: 1.1})
@@ -56,7 +57,7 @@ func outages() []Comparison {
 	isolated.Claims = append(isolated.Claims,
 		Claim{Row: rowStock, Metric: "confirms, any node", Against: rowWarren, AtLeast: 2.5},
 		Claim{Row: rowStock, Metric: "confirms, load balancer", Against: rowWarren, AtLeast: 2.5})
-	balancerKilled := outage("load-balancer-killed",
+	balancerKilled := outageComparison("load-balancer-killed",
 		"The load balancer is killed, and started again after a while.",
 		Claim{Row: rowWarren, Metric: "confirms, any node", AtMost: 0.25},
 		Claim{Row: rowWarren, Metric: "deliveries, any node", AtMost: 0.25},
@@ -64,14 +65,14 @@ func outages() []Comparison {
 		Claim{Row: rowWarren, Metric: deliveredAfterRestart.Name, AtMost: 0.8})
 	balancerKilled.Metrics = slices.Concat(balancerKilled.Metrics,
 		[]Metric{confirmedAfterRestart, deliveredAfterRestart})
-	leaderKilled := outage("leader-killed", "The leader's node is killed (SIGKILL).",
+	leaderKilled := outageComparison("leader-killed", "The leader's node is killed (SIGKILL).",
 		outageClaims(0.3, 0.6)...)
 	leaderKilled.Claims = append(leaderKilled.Claims,
 		Claim{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: 0.5})
 	for _, c := range []*Comparison{&leaderKilled, &isolated} {
 		c.Metrics = slices.Concat(c.Metrics, phaseMetrics)
 	}
-	rolling := outage("rolling-restart", "Every node is restarted gracefully, one after the other.",
+	rolling := outageComparison("rolling-restart", "Every node is restarted gracefully, one after the other.",
 		outageClaims(1, 1)...)
 	rolling.Claims = append(rolling.Claims,
 		Claim{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: 1},
@@ -103,16 +104,16 @@ func outageClaims(anyNode, viaBalancer float64) []Claim {
 	}
 }
 
-// outage returns a comparison of three sides under the named fault: Warren's client with Warren's settings,
-// go-rabbitmq with Warren's settings, and Warren's client with stock settings.
-func outage(name, description string, claims ...Claim) Comparison {
+// outageComparison returns a comparison of three sides under the named fault: Warren's client with Warren's
+// settings, go-rabbitmq with Warren's settings, and Warren's client with stock settings.
+func outageComparison(name, description string, claims ...Claim) Comparison {
 	startNode := onFirstNode
 	warren := []outageRow{{rowWarren, client{placement: startNode}}}
 	if name == "leader-isolated" {
 		// With this fault, the outage depends more on the client's node than on the client library.
 		startNode = onFollower
 		warren = []outageRow{{rowWarren, client{placement: startNode}},
-			{rowOnIsolated, client{placement: onLeader}}}
+			{rowWarrenOnIsolatedNode, client{placement: onLeader}}}
 	}
 
 	type opener = func(*Bench, context.Context) (*cluster.Cluster, error)

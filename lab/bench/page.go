@@ -65,9 +65,9 @@ const (
 // plot draws one metric of a comparison as SVG. Each row has a bar from the start of the axis to the
 // median, a line from the minimum to the maximum, and a dot for each repetition. The scale is logarithmic
 // if the values differ by more than a factor of 100.
-func plot(c Result, m Metric) template.HTML {
+func plot(result Result, m Metric) template.HTML {
 	var rows []Row
-	for _, row := range c.Rows {
+	for _, row := range result.Rows {
 		if _, ok := row.Values[m.Name]; ok {
 			rows = append(rows, row)
 		}
@@ -79,7 +79,7 @@ func plot(c Result, m Metric) template.HTML {
 	height := axisSpace + (barHeight+barGap)*float64(len(rows))
 	var b strings.Builder
 	fmt.Fprintf(&b, `<svg viewBox="0 0 %.0f %.0f" role="img" aria-label="%s">`, plotWidth, height,
-		template.HTMLEscapeString(c.Name+": "+m.Name))
+		template.HTMLEscapeString(result.Name+": "+m.Name))
 	for _, tick := range scale.ticks() {
 		x := scale.x(tick)
 		fmt.Fprintf(&b, `<line class="grid" x1="%.1f" y1="0" x2="%.1f" y2="%.1f"/>`, x, x, height-axisSpace+4)
@@ -144,11 +144,11 @@ func newScale(rows []Row, metric string) scale {
 }
 
 func (s scale) x(value float64) float64 {
-	share := value / s.high
+	fraction := value / s.high
 	if s.logarithmic {
-		share = math.Log10(max(value, s.low)/s.low) / math.Log10(s.high/s.low)
+		fraction = math.Log10(max(value, s.low)/s.low) / math.Log10(s.high/s.low)
 	}
-	return barsLeft + (barsRight-barsLeft)*min(max(share, 0), 1)
+	return barsLeft + (barsRight-barsLeft)*min(max(fraction, 0), 1)
 }
 
 // ticks returns the round values at which the axis is labelled.

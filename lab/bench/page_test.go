@@ -25,8 +25,8 @@ func sampleRun() Run {
 	c.add(Sample{Row: "Warren", Values: map[string]float64{"confirmed": 12_000, "p99": 0.004}})
 	c.add(Sample{Row: "Warren", Values: map[string]float64{"confirmed": 14_000, "p99": 0.006}})
 	c.add(Sample{Row: "a & b", Values: map[string]float64{"confirmed": 6_500, "p99": 0.9}})
-	c.row("peer").Missing = "it has no TLS"
-	c.row("broken").Errors = []string{"no quorum"}
+	c.findOrAddRow("peer").Missing = "it has no TLS"
+	c.findOrAddRow("broken").Errors = []string{"no quorum"}
 	c.claims = []Claim{{Row: "Warren", Metric: "confirmed", Against: "a & b", AtLeast: 1.5},
 		{Row: "Warren", Metric: "p99", AtMost: 0.001}}
 	c.finalize()

@@ -40,8 +40,8 @@ var buildGoRabbitMQClient = sync.OnceValues(func() (string, error) {
 
 // These are the subcommands of the go-rabbitmq client in lab/bench/peer.
 const (
-	produce = "produce"
-	consume = "consume"
+	produceCommand = "produce"
+	consumeCommand = "consume"
 )
 
 const (
@@ -74,15 +74,15 @@ func startGoRabbitMQClients(
 		stopProducers: stopProducers, stopConsumers: stopConsumers,
 	}
 	for _, path := range paths {
-		p.consumers.Go(func() { p.supervise(consumerCtx, path, consume) })
-		p.producers.Go(func() { p.supervise(producerCtx, path, produce) })
+		p.consumers.Go(func() { p.supervise(consumerCtx, path, consumeCommand) })
+		p.producers.Go(func() { p.supervise(producerCtx, path, produceCommand) })
 	}
 	return p
 }
 
 // supervise runs a client and restarts it whenever it exits, until ctx is done.
 func (p *goRabbitMQSupervisor) supervise(ctx context.Context, path traffic.Path, role string) {
-	name := map[string]string{produce: "producer ", consume: "consumer "}[role] + path.Name
+	name := map[string]string{produceCommand: "producer ", consumeCommand: "consumer "}[role] + path.Name
 	for generation := 1; ctx.Err() == nil; generation++ {
 		if generation > 1 {
 			_ = wait.Sleep(ctx, restartDelay)
@@ -96,12 +96,12 @@ func (p *goRabbitMQSupervisor) supervise(ctx context.Context, path traffic.Path,
 // runOnce runs a client until it exits, and records its events. It always returns an error that describes
 // the exit.
 func (p *goRabbitMQSupervisor) runOnce(
-	ctx context.Context, path traffic.Path, role, name string, generation int,
+	ctx context.Context, path traffic.Path, role, clientName string, generation int,
 ) error {
 	args := []string{role, p.queue}
 	// A generation is one start of the process. Each generation uses a different prefix for its message IDs,
 	// so that the IDs stay unique after a restart.
-	if role == produce {
+	if role == produceCommand {
 		prefix := strings.ReplaceAll(path.Name, " ", "-") + strings.Repeat("'", generation-1)
 		args = append(args, prefix, strconv.Itoa(outageRate))
 	}
@@ -118,7 +118,7 @@ func (p *goRabbitMQSupervisor) runOnce(
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	p.record(stdout, name, path.Name)
+	p.record(stdout, clientName, path.Name)
 	if err := cmd.Wait(); err != nil {
 		const maxTailBytes = 500
 		tail := stderr.Bytes()[max(0, stderr.Len()-maxTailBytes):]
@@ -128,7 +128,7 @@ func (p *goRabbitMQSupervisor) runOnce(
 }
 
 // record reads one event per line and adds it to the history, until the end of the input.
-func (p *goRabbitMQSupervisor) record(events io.Reader, name, path string) {
+func (p *goRabbitMQSupervisor) record(events io.Reader, clientName, path string) {
 	attempts := map[string]history.Attempt{}
 	lines := bufio.NewScanner(events)
 	for lines.Scan() {
@@ -136,7 +136,7 @@ func (p *goRabbitMQSupervisor) record(events io.Reader, name, path string) {
 		id, reason, _ := strings.Cut(arguments, " ")
 		switch event {
 		case "attempt":
-			attempts[id] = p.recorder.Attempt(name, path, id)
+			attempts[id] = p.recorder.Attempt(clientName, path, id)
 		case "confirmed", "failed":
 			attempt, known := attempts[id]
 			if !known {
@@ -149,7 +149,7 @@ func (p *goRabbitMQSupervisor) record(events io.Reader, name, path string) {
 				attempt.Done(history.Unknown, errors.New(reason))
 			}
 		case "delivered":
-			p.recorder.Received(history.Delivery{ID: id, Consumer: name, Path: path})
+			p.recorder.Received(history.Delivery{ID: id, Consumer: clientName, Path: path})
 		}
 	}
 }

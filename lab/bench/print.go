@@ -31,11 +31,11 @@ func (r Run) PrintSummary(w io.Writer) error {
 func (r Result) print(w io.Writer) error {
 	fmt.Fprintf(w, "\n%s (repetitions: %d, load average before: %.1f)\n%s\n", r.Name, r.Repetitions, r.Load,
 		r.Description)
-	table := printWide
+	printTable := printWide
 	if len(r.Metrics) > maxWideMetrics {
-		table = printLong
+		printTable = printLong
 	}
-	if err := table(w, r); err != nil {
+	if err := printTable(w, r); err != nil {
 		return err
 	}
 	for _, row := range r.Rows {
@@ -61,20 +61,20 @@ const opinionHeading = "according to the tutorial"
 
 // printWide prints one line per row, with a column for each metric and for the tutorial's assessment, if
 // any.
-func printWide(w io.Writer, c Result) error {
+func printWide(w io.Writer, result Result) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprint(table, "\t")
-	for _, m := range c.Metrics {
+	for _, m := range result.Metrics {
 		fmt.Fprintf(table, "%s\t(min to max)\t", m.Name)
 	}
 	fmt.Fprint(table, "ratio\t")
-	if c.HasOpinions() {
+	if result.HasOpinions() {
 		fmt.Fprint(table, opinionHeading+"\t")
 	}
 	fmt.Fprintln(table)
-	for _, row := range c.Rows {
+	for _, row := range result.Rows {
 		fmt.Fprintf(table, "%s\t", row.Name)
-		for _, m := range c.Metrics {
+		for _, m := range result.Metrics {
 			if s, ok := row.Values[m.Name]; ok {
 				fmt.Fprintf(table, "%s\t%s\t", format(s.Median, m.Unit), formatRange(s, m.Unit))
 			} else {
@@ -85,7 +85,7 @@ func printWide(w io.Writer, c Result) error {
 			fmt.Fprint(table, formatRatio(row.Ratio))
 		}
 		fmt.Fprint(table, "\t")
-		if c.HasOpinions() {
+		if result.HasOpinions() {
 			fmt.Fprintf(table, "%s\t", row.Opinion)
 		}
 		fmt.Fprintln(table)
@@ -95,13 +95,13 @@ func printWide(w io.Writer, c Result) error {
 
 // printLong prints one line per metric and row. Each line ends with the ratio of its median to that of the
 // first row with the same Size, which is the scale of the measurement, such as the number of queues.
-func printLong(w io.Writer, c Result) error {
+func printLong(w io.Writer, result Result) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for _, m := range c.Metrics {
+	for _, m := range result.Metrics {
 		name := m.Name // This is only printed on the metric's first line.
 		var base Summary
 		size := 0
-		for _, row := range c.Rows {
+		for _, row := range result.Rows {
 			s, ok := row.Values[m.Name]
 			if !ok {
 				continue

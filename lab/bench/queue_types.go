@@ -60,12 +60,12 @@ type queueType struct {
 	workload string
 	// mirrored is true if a policy mirrors the queue to every node.
 	mirrored bool
-	// opinion is the assessment of this type in the tutorial's table.
-	opinion string
+	// tutorialRating is the assessment of this type in the tutorial's table.
+	tutorialRating string
 }
 
-func newQueueType(name, opinion string) queueType {
-	return queueType{name: name, workload: name, opinion: opinion}
+func newQueueType(name, tutorialRating string) queueType {
+	return queueType{name: name, workload: name, tutorialRating: tutorialRating}
 }
 
 // queueTypesSide returns a side (a variant in the comparison) that measures the given queue types on a
@@ -81,7 +81,7 @@ func queueTypesSide(series, image string, types ...queueType) Side {
 			if err != nil {
 				return fmt.Errorf("%s: %w", t.name, err)
 			}
-			b.record(Sample{Row: t.name + ", " + series, Values: values, Opinion: t.opinion})
+			b.record(Sample{Row: t.name + ", " + series, Values: values, Opinion: t.tutorialRating})
 		}
 		return nil
 	}

@@ -59,8 +59,8 @@ func (r Result) HasOpinions() bool {
 	return slices.ContainsFunc(r.Rows, func(row Row) bool { return row.Opinion != "" })
 }
 
-// row returns the row with the given name, and creates it if necessary.
-func (r *Result) row(name string) *Row {
+// findOrAddRow returns the row with the given name, and creates it if necessary.
+func (r *Result) findOrAddRow(name string) *Row {
 	for i := range r.Rows {
 		if r.Rows[i].Name == name {
 			return &r.Rows[i]
@@ -72,7 +72,7 @@ func (r *Result) row(name string) *Row {
 
 // add adds a sample to its row.
 func (r *Result) add(s Sample) {
-	row := r.row(s.Row)
+	row := r.findOrAddRow(s.Row)
 	row.Size = s.Size
 	row.Missing = s.Missing
 	row.Opinion = s.Opinion

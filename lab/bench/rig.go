@@ -26,7 +26,7 @@ type rig struct {
 	clients         []client
 	queueNamePrefix string          // the common prefix of the scenario's queue names
 	running         *runningClients // the clients that Start has started
-	leader          int             // the index of the node that hosts the queues' leaders
+	leaderIndex     int             // the index of the node that hosts the queues' leaders
 }
 
 var _ scenario.Rig = (*rig)(nil)
@@ -40,7 +40,7 @@ func newRig(c *cluster.Cluster, clients ...client) *rig {
 func (r *rig) Paths() []string {
 	var names []string
 	for _, c := range r.clients {
-		names = append(names, traffic.PathNames(c.paths(r.Cluster.Outputs(), r.leader))...)
+		names = append(names, traffic.PathNames(c.paths(r.Cluster.Outputs(), r.leaderIndex))...)
 	}
 	return names
 }
@@ -64,7 +64,7 @@ func (r *rig) Prepare(ctx context.Context, name string) (fault.Target, error) {
 	nodes := discNodes(r.Cluster)
 	// Choose the leaders' node by the clock, so that it varies between measurements.
 	leader := nodes[int(now.Unix())%len(nodes)]
-	r.leader = slices.IndexFunc(r.Cluster.Nodes(), func(n topology.NodeOutput) bool {
+	r.leaderIndex = slices.IndexFunc(r.Cluster.Nodes(), func(n topology.NodeOutput) bool {
 		return n.Name == leader.Name
 	})
 	r.queueNamePrefix = fmt.Sprintf("%s%s-%d", queuePrefix, name, now.Unix())
@@ -98,7 +98,7 @@ func (r *rig) Start(_ fault.Target, recorder *history.Recorder) (scenario.Runnin
 	running := &runningClients{recorder: recorder}
 	running.watchCtx, running.stopWatching = context.WithCancel(ctx)
 	for _, c := range r.clients {
-		paths := c.paths(r.Cluster.Outputs(), r.leader)
+		paths := c.paths(r.Cluster.Outputs(), r.leaderIndex)
 		started, err := c.start(c.queue(r.queueNamePrefix), paths, r.Cluster.TLS(), recorder)
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("starting %s: %w", c.name(), err), running.Close(ctx))

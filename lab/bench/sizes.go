@@ -26,8 +26,8 @@ var (
 	agentMemory           = Metric{Name: "most memory of an agent", Unit: Bytes}
 )
 
-// replacedNode is the index of the node whose volume is replaced.
-const replacedNode = 1
+// replacedNodeIndex is the index of the node whose volume is replaced.
+const replacedNodeIndex = 1
 
 // scaled returns n multiplied by scale, but at least 1.
 func scaled(n int, scale float64) int { return max(1, int(float64(n)*scale)) }
@@ -54,7 +54,7 @@ func repairTimes(scale float64) Comparison {
 	}
 	add("small-messages", backlog{messages: scaled(5_000_000, scale), size: smallMessageSize})
 	add("large-messages", backlog{messages: scaled(5_000, scale), size: 1_000_000})
-	add("connections", &connections{count: scaled(10_000, scale)})
+	add("connections", &connections{clientCount: scaled(10_000, scale)})
 	add("classic-queues", classicQueues(scaled(10_000, scale)))
 	return c
 }
@@ -89,7 +89,7 @@ func (b *Bench) measureRepairs(ctx context.Context, data clusterContents) error 
 		{timeToFill, func() error { return data.fill(ctx, c, b.logf) }},
 		{timeToRecoverFromKill, killAndStart},
 		{timeToRestartAll, func() error { return s.rollingRestart(ctx) }},
-		{timeToReplaceVolume, func() error { return s.replaceVolume(ctx, c.Nodes()[replacedNode]) }},
+		{timeToReplaceVolume, func() error { return s.replaceVolume(ctx, c.Nodes()[replacedNodeIndex]) }},
 	}
 	for _, step := range steps {
 		began := time.Now()

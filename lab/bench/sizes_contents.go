@@ -140,15 +140,15 @@ func (b backlog) drain(ctx context.Context, endpoint string, awaited []bool, log
 // connections is a set of long-lived clients that can connect to any node. Each client publishes one
 // message with a new number every time it connects.
 type connections struct {
-	count int          // the number of clients
-	open  atomic.Int64 // the number of clients that are currently connected
+	clientCount int          // the number of clients
+	openCount   atomic.Int64 // the number of clients that are currently connected
 
 	mu        sync.Mutex
 	confirmed []bool // indexed by message number
 	endpoints []string
 }
 
-func (cs *connections) String() string { return report.Number(cs.count) + " connections" }
+func (cs *connections) String() string { return report.Number(cs.clientCount) + " connections" }
 
 func (cs *connections) fill(ctx context.Context, c *cluster.Cluster, _ logFunc) error {
 	if err := declareQueues(ctx, c, sizeQueue); err != nil {
@@ -165,7 +165,7 @@ func (cs *connections) fill(ctx context.Context, c *cluster.Cluster, _ logFunc) 
 	}()
 	// Limit concurrent connection attempts, to imitate clients that reconnect after a random delay.
 	connecting := make(chan struct{}, 200)
-	for range cs.count {
+	for range cs.clientCount {
 		go func() {
 			for ctx.Err() == nil {
 				connecting <- struct{}{}
@@ -219,18 +219,18 @@ func (cs *connections) holdConnection(ctx context.Context, connected func()) err
 		cs.confirmed[n] = true
 		cs.mu.Unlock()
 		connected()
-		cs.open.Add(1)
+		cs.openCount.Add(1)
 		for range closed { // Block until the connection closes.
 		}
-		cs.open.Add(-1)
+		cs.openCount.Add(-1)
 		return nil
 	})
 }
 
 func (cs *connections) waitForClients(ctx context.Context) error {
 	return wait.Within(ctx, 2*stallTimeout, time.Second, "the clients", func(context.Context) error {
-		if open := int(cs.open.Load()); open < cs.count {
-			return fmt.Errorf("%d of %d are connected", open, cs.count)
+		if open := int(cs.openCount.Load()); open < cs.clientCount {
+			return fmt.Errorf("%d of %d are connected", open, cs.clientCount)
 		}
 		return nil
 	})
@@ -242,7 +242,7 @@ func (cs *connections) countLost(ctx context.Context, c *cluster.Cluster, logf l
 	cs.mu.Unlock()
 	// Connect to the node whose volume was replaced. The other nodes have taken over its clients and may not
 	// accept more connections.
-	return backlog{size: smallMessageSize}.drain(ctx, c.Outputs().AMQPURLs[replacedNode], awaited, logf)
+	return backlog{size: smallMessageSize}.drain(ctx, c.Outputs().AMQPURLs[replacedNodeIndex], awaited, logf)
 }
 
 // classicQueues is a number of durable classic queues that contain one message each. They are distributed
@@ -292,7 +292,7 @@ func (q classicQueues) fill(ctx context.Context, c *cluster.Cluster, _ logFunc) 
 func (q classicQueues) countLost(ctx context.Context, c *cluster.Cluster, _ logFunc) (int, error) {
 	var lost atomic.Int64
 	err := q.forEach(ctx, c, func(channel *amqp.Channel, node int, queue string) error {
-		if node == replacedNode {
+		if node == replacedNodeIndex {
 			return nil
 		}
 		_, found, err := channel.Get(queue, true)

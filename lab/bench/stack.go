@@ -149,7 +149,7 @@ type scratchStack struct {
 	// settings apply to every deployment, for example "warren:image=warren/rabbitmq:4.3".
 	settings     []string
 	restartCount int    // the number of rolling restarts so far; see config
-	log          string // the file that receives the output of deployments
+	logPath      string // the file that receives the output of deployments
 
 	cluster *cluster.Cluster
 }
@@ -171,7 +171,7 @@ func (b *Bench) newScratch(ctx context.Context, settings ...string) (*scratchSta
 		return nil, err
 	}
 	b.logf("  deploying stack %s %s", scratchName, strings.Join(settings, " "))
-	s := &scratchStack{root: root, settings: settings, log: filepath.Join(b.ReportDir, deployLog)}
+	s := &scratchStack{root: root, settings: settings, logPath: filepath.Join(b.ReportDir, deployLog)}
 	b.scratch = s
 	// Start with Down, because a killed run may have left the stack behind.
 	err = s.runSteps(ctx, (*deploy.Stack).Down, (*deploy.Stack).EnsureImages, (*deploy.Stack).Init)
@@ -228,7 +228,7 @@ func (s *scratchStack) config() []string {
 func (s *scratchStack) runSteps(
 	ctx context.Context, steps ...func(*deploy.Stack, context.Context) error,
 ) error {
-	log, err := os.OpenFile(s.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	log, err := os.OpenFile(s.logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return err
 	}
@@ -239,7 +239,7 @@ func (s *scratchStack) runSteps(
 	}
 	for _, step := range steps {
 		if err := step(d, ctx); err != nil {
-			return fmt.Errorf("stack %s (see %s): %w", scratchName, s.log, err)
+			return fmt.Errorf("stack %s (see %s): %w", scratchName, s.logPath, err)
 		}
 	}
 	return nil
@@ -267,19 +267,19 @@ func waitRecovered(ctx context.Context, c *cluster.Cluster) error {
 // cluster has recovered. It returns the time at which the healing started.
 func injectAndHeal(
 	ctx context.Context, c *cluster.Cluster, name, queue string, hold time.Duration,
-) (healed time.Time, err error) {
+) (healingStartedAt time.Time, err error) {
 	f, err := fault.Find(name)
 	if err != nil {
-		return healed, err
+		return healingStartedAt, err
 	}
 	injection, err := f.Inject(ctx, c, fault.Target{VHost: traffic.VHost, Queue: queue})
 	if err != nil {
-		return healed, err
+		return healingStartedAt, err
 	}
 	_ = wait.Sleep(ctx, hold) // waitRecovered reports a cancelled ctx.
-	healed = time.Now()
+	healingStartedAt = time.Now()
 	if err := injection.Heal(context.WithoutCancel(ctx)); err != nil {
-		return healed, err
+		return healingStartedAt, err
 	}
-	return healed, waitRecovered(ctx, c)
+	return healingStartedAt, waitRecovered(ctx, c)
 }

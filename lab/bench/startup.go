@@ -167,8 +167,8 @@ func copyContainers(ctx context.Context, docker *engine.Client) (copies []contai
 		if role == topology.RoleNode {
 			dirs = append(dirs, topology.RabbitMQConfDir)
 		}
-		var snapshot containerCopy
-		if snapshot.InspectResponse, err = docker.Inspect(ctx, c.ID); err != nil {
+		var copied containerCopy
+		if copied.InspectResponse, err = docker.Inspect(ctx, c.ID); err != nil {
 			return nil, err
 		}
 		for _, dir := range dirs {
@@ -180,9 +180,9 @@ func copyContainers(ctx context.Context, docker *engine.Client) (copies []contai
 			if err := errors.Join(err, response.Content.Close()); err != nil {
 				return nil, err
 			}
-			snapshot.archives = append(snapshot.archives, archive)
+			copied.archives = append(copied.archives, archive)
 		}
-		copies = append(copies, snapshot)
+		copies = append(copies, copied)
 	}
 	return copies, nil
 }
@@ -190,9 +190,9 @@ func copyContainers(ctx context.Context, docker *engine.Client) (copies []contai
 // startByHand recreates the copied containers through the Docker API, without Warren or Pulumi. It starts
 // all of them concurrently, and waits until the job containers have exited.
 func startByHand(ctx context.Context, docker *engine.Client, copies []containerCopy) error {
-	name := (&topology.Cluster{Stack: scratchName}).NetworkName()
+	networkName := (&topology.Cluster{Stack: scratchName}).NetworkName()
 	labels := map[string]string{topology.LabelStack: scratchName}
-	if _, err := docker.NetworkCreate(ctx, name, moby.NetworkCreateOptions{Labels: labels}); err != nil {
+	if _, err := docker.NetworkCreate(ctx, networkName, moby.NetworkCreateOptions{Labels: labels}); err != nil {
 		return err
 	}
 	return parallel.Each(copies, func(c containerCopy) error {
@@ -204,10 +204,10 @@ func startByHand(ctx context.Context, docker *engine.Client, copies []containerC
 		options := moby.ContainerCreateOptions{
 			Name: strings.TrimPrefix(c.Name, "/"), Config: c.Config, HostConfig: c.HostConfig,
 		}
-		if _, attached := c.NetworkSettings.Networks[name]; attached {
-			options.HostConfig.NetworkMode = container.NetworkMode(name)
+		if _, attached := c.NetworkSettings.Networks[networkName]; attached {
+			options.HostConfig.NetworkMode = container.NetworkMode(networkName)
 			options.NetworkingConfig = &network.NetworkingConfig{
-				EndpointsConfig: map[string]*network.EndpointSettings{name: {Aliases: []string{c.Config.Hostname}}},
+				EndpointsConfig: map[string]*network.EndpointSettings{networkName: {Aliases: []string{c.Config.Hostname}}},
 			}
 		}
 		created, err := docker.ContainerCreate(ctx, options)

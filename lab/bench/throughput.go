@@ -13,8 +13,9 @@ import (
 var baseLoad = load{Client: warrenClient{}, Path: toLeader, QueueType: topology.QuorumQueue, Size: 1 << 10,
 	Window: 256, Producers: 1}
 
-// throughput returns the comparisons that measure confirmed messages per second and confirm latency.
-func throughput() []Comparison {
+// throughputComparisons returns the comparisons that measure confirmed messages per second and confirm
+// latency.
+func throughputComparisons() []Comparison {
 	return []Comparison{
 		{
 			Name: "throughput/client",
@@ -162,11 +163,11 @@ func interleaved(name string, variants ...namedLoad) Side {
 		if err != nil {
 			return err
 		}
-		leaders := 1
+		leaderPlacements := 1
 		if variants[0].load.EachLeader {
-			leaders = len(c.Nodes())
+			leaderPlacements = len(c.Nodes())
 		}
-		for leader := range leaders {
+		for leader := range leaderPlacements {
 			var loads []load
 			for _, l := range variants {
 				l.load.LeaderIndex = leader

@@ -34,8 +34,8 @@ var inheritedSettings = []string{
 }
 
 func (h Host) startEngine(ctx context.Context) error {
-	config := filepath.Join(h.stateDir(), "daemon.json")
-	if err := h.writeDaemonConfig(config); err != nil {
+	configPath := filepath.Join(h.stateDir(), "daemon.json")
+	if err := h.writeDaemonConfig(configPath); err != nil {
 		return err
 	}
 	docker, err := engine.Connect(topology.Host{Engine: h.Engine})
@@ -43,7 +43,7 @@ func (h Host) startEngine(ctx context.Context) error {
 		return err
 	}
 	defer docker.Close()
-	return h.startDaemon(ctx, docker.Ping, "dockerd", "--config-file", config,
+	return h.startDaemon(ctx, docker.Ping, "dockerd", "--config-file", configPath,
 		"--exec-root", filepath.Join(h.runDir(), "exec"), "--pidfile", filepath.Join(h.runDir(), "docker.pid"),
 		"--containerd-namespace", h.namespace(), "--containerd-plugins-namespace", h.namespace()+"-plugins",
 		"--host", h.Engine)
@@ -112,8 +112,8 @@ func (h Host) cgroup() string { return filepath.Join("warren-hosts", h.lab, h.Na
 func (h Host) startDaemon(
 	ctx context.Context, ready func(context.Context) error, name string, args ...string,
 ) error {
-	log := filepath.Join(h.stateDir(), filepath.Base(name)+".log")
-	file, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	logPath := filepath.Join(h.stateDir(), filepath.Base(name)+".log")
+	file, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
@@ -122,7 +122,8 @@ func (h Host) startDaemon(
 		return err
 	}
 	// The command has no context, because the daemon must outlive this process.
-	command := exec.Command("nsenter", append([]string{"--net=" + h.namespaceFile(), name}, args...)...) //nolint:noctx
+	nsenterArgs := append([]string{"--net=" + h.namespaceFile(), name}, args...)
+	command := exec.Command("nsenter", nsenterArgs...) //nolint:noctx
 	command.Dir = "/"
 	command.Stdout = file
 	command.Stderr = file
@@ -143,7 +144,7 @@ func (h Host) startDaemon(
 	return wait.Within(ctx, startTimeout, pollInterval, filepath.Base(name), func(ctx context.Context) error {
 		select {
 		case <-exited:
-			return wait.Abort(fmt.Errorf("the process exited (%s): see %s", command.ProcessState, log))
+			return wait.Abort(fmt.Errorf("the process exited (%s): see %s", command.ProcessState, logPath))
 		default:
 			return ready(ctx)
 		}

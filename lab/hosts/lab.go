@@ -126,9 +126,9 @@ func newLab(name string, network netip.Prefix, count int) (*Lab, error) {
 }
 
 // address returns the address in a /24 network whose last byte is number.
-func address(network netip.Prefix, number int) netip.Addr {
+func address(network netip.Prefix, lastByte int) netip.Addr {
 	bytes := network.Addr().As4()
-	bytes[3] = byte(number)
+	bytes[3] = byte(lastByte)
 	return netip.AddrFrom4(bytes)
 }
 
@@ -137,8 +137,8 @@ func (l *Lab) descriptionFile() string { return filepath.Join(l.stateDir(), "lab
 func (l *Lab) runDir() string          { return filepath.Join(runRoot, l.Name) }
 func (l *Lab) bridge() string          { return "wh-" + l.Name }
 
-// comment returns the comment that identifies the lab's iptables rules.
-func (l *Lab) comment() string { return "warren-hosts:" + l.Name }
+// iptablesComment returns the comment that identifies the lab's iptables rules.
+func (l *Lab) iptablesComment() string { return "warren-hosts:" + l.Name }
 
 func (h Host) stateDir() string  { return filepath.Join(stateRoot, h.lab, h.Name) }
 func (h Host) dataDir() string   { return filepath.Join(h.stateDir(), "docker") }

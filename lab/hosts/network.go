@@ -44,7 +44,7 @@ func (l *Lab) addFirewallRules(ctx context.Context) error {
 		{"-t", "nat", "-I", "POSTROUTING", "-s", l.Network.String(), "!", "-o", bridge, "-j", "MASQUERADE"},
 	}
 	for _, rule := range rules {
-		args := slices.Concat([]string{"-w"}, rule, []string{"-m", "comment", "--comment", l.comment()})
+		args := slices.Concat([]string{"-w"}, rule, []string{"-m", "comment", "--comment", l.iptablesComment()})
 		if err := run(ctx, "iptables", args...); err != nil {
 			return err
 		}
@@ -63,7 +63,7 @@ func (l *Lab) removeFirewallRules(ctx context.Context) error {
 		}
 		for rule := range strings.Lines(rules) {
 			fields := strings.Fields(strings.ReplaceAll(rule, `"`, ""))
-			if !hasComment(fields, l.comment()) {
+			if !hasComment(fields, l.iptablesComment()) {
 				continue
 			}
 			// iptables -S prints each rule as the arguments that append it, starting with -A. With -D instead, the
@@ -85,8 +85,8 @@ func hasComment(rule []string, comment string) bool {
 	return false
 }
 
-// plugIn creates the host's network namespace and connects it to the bridge with a veth pair.
-func (l *Lab) plugIn(ctx context.Context, h Host) error {
+// connectToBridge creates the host's network namespace and connects it to the bridge with a veth pair.
+func (l *Lab) connectToBridge(ctx context.Context, h Host) error {
 	inNamespace := "--net=" + h.namespaceFile()
 	gateway := address(l.Network, bridgeLastByte).String()
 	commands := [][]string{

@@ -28,7 +28,7 @@ func (l *Lab) powerOn(ctx context.Context, h Host) error {
 			return err
 		}
 	}
-	if err := l.plugIn(ctx, h); err != nil {
+	if err := l.connectToBridge(ctx, h); err != nil {
 		return err
 	}
 	if err := h.startEngine(ctx); err != nil {

@@ -11,7 +11,7 @@ import (
 
 // process describes a running process, as read from /proc.
 type process struct {
-	pid, parent int
+	pid, parentPID int
 	// args is the command line of the process.
 	args []string
 }
@@ -58,7 +58,7 @@ func (h Host) selectProcesses(all []process) []int {
 	}
 	for i := 0; i < len(pids); i++ {
 		for _, p := range all {
-			if p.parent == pids[i] && !slices.Contains(pids, p.pid) {
+			if p.parentPID == pids[i] && !slices.Contains(pids, p.pid) {
 				pids = append(pids, p.pid)
 			}
 		}

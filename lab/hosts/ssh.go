@@ -25,7 +25,7 @@ func (l *Lab) generateKeys(ctx context.Context) error {
 		return nil
 	}
 	l.Key = filepath.Join(l.stateDir(), "key")
-	if err := run(ctx, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", l.comment(), "-f",
+	if err := run(ctx, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", l.iptablesComment(), "-f",
 		l.Key); err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (h Host) startSSH(ctx context.Context) error {
 	if err := os.MkdirAll("/run/sshd", 0o755); err != nil {
 		return err
 	}
-	lab := filepath.Join(stateRoot, h.lab)
+	labDir := filepath.Join(stateRoot, h.lab)
 	settings := fmt.Sprintf(`ListenAddress %s:22
 HostKey %s
 AuthorizedKeysFile %s
@@ -76,7 +76,7 @@ KbdInteractiveAuthentication no
 UsePAM no
 PrintMotd no
 `,
-		h.Address, filepath.Join(lab, "host-key"), filepath.Join(lab, "key.pub"),
+		h.Address, filepath.Join(labDir, "host-key"), filepath.Join(labDir, "key.pub"),
 		filepath.Join(h.runDir(), "sshd.pid"), h.Engine)
 	file := filepath.Join(h.stateDir(), "sshd_config")
 	if err := os.WriteFile(file, []byte(settings), 0o600); err != nil {

@@ -181,10 +181,10 @@ func (c *checksums) Write(p []byte) (int, error) {
 }
 
 // cutNode splits the name of an entry into a node name and a path within that node's volume.
-func cutNode(name string) (node, inside string, found bool) {
+func cutNode(name string) (node, pathInVolume string, found bool) {
 	remainder, found := strings.CutPrefix(name, nodesDir)
-	node, inside, _ = strings.Cut(remainder, "/")
-	return node, inside, found
+	node, pathInVolume, _ = strings.Cut(remainder, "/")
+	return node, pathInVolume, found
 }
 
 // bufferSize is the size of the copy buffers in bytes.
@@ -210,14 +210,14 @@ type writer struct {
 // next one, until ctx is done. Overlapping the two saves time, because writing to a file takes as long as
 // compressing and encrypting the data. An empty write waits for all earlier writes.
 func newAsyncWriter(ctx context.Context, to io.Writer) io.Writer {
-	out, in := io.Pipe()
-	context.AfterFunc(ctx, func() { _ = out.CloseWithError(context.Cause(ctx)) })
+	pipeReader, pipeWriter := io.Pipe()
+	context.AfterFunc(ctx, func() { _ = pipeReader.CloseWithError(context.Cause(ctx)) })
 	go func() {
 		// writerFunc hides the ReadFrom method of a file, which would use a smaller buffer.
-		_, err := io.CopyBuffer(writerFunc(to.Write), out, make([]byte, bufferSize))
-		_ = out.CloseWithError(err)
+		_, err := io.CopyBuffer(writerFunc(to.Write), pipeReader, make([]byte, bufferSize))
+		_ = pipeReader.CloseWithError(err)
 	}()
-	return in
+	return pipeWriter
 }
 
 // newWriter starts an archive by writing its header and the files that precede the volumes. The writer can
@@ -263,7 +263,7 @@ func newWriter(
 		tar:        tar.NewWriter(compressed),
 		checksums:  checksums{sums: map[string]uint32{}},
 		closers:    []func() error{compressed.Close, encrypted.Close, drain},
-		layout:     layout{nodes: h.Nodes},
+		layout:     layout{pendingNodes: h.Nodes},
 		signatures: key.sign(signed),
 		buffer:     make([]byte, bufferSize),
 	}

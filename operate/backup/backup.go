@@ -77,10 +77,10 @@ func newDraft(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	}}}
 	docker := c.DockerOn(node.Host)
 	d.docker = docker
-	var stack map[string][]byte
+	var stackFiles map[string][]byte
 	var group errgroup.Group
 	group.Go(func() (err error) {
-		stack, d.Omissions, err = o.Stack(ctx)
+		stackFiles, d.Omissions, err = o.Stack(ctx)
 		return err
 	})
 	group.Go(func() error {
@@ -102,7 +102,7 @@ func newDraft(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	for name, content := range stack {
+	for name, content := range stackFiles {
 		d.files[stackDir+name] = content
 	}
 	return d, nil
@@ -352,14 +352,14 @@ func (d *draft) awaitTurn(
 		}
 		return c.ObserveFromNode(ctx, node)
 	}
-	hasMessages := func(ctx context.Context, state plan.State) error {
+	checkHasMessages := func(ctx context.Context, state plan.State) error {
 		var nodeSurvey survey
 		if err := c.Call(ctx, node, erlang.Replicas("survey", nil), &nodeSurvey); err != nil {
 			return err
 		}
 		var queues []Queue
 		unsaved := maps.Clone(p.Sources)
-		maps.DeleteFunc(unsaved, func(_ plan.QueueID, home plan.NodeName) bool { return home != self })
+		maps.DeleteFunc(unsaved, func(_ plan.QueueID, source plan.NodeName) bool { return source != self })
 		for _, r := range nodeSurvey.Queues {
 			r.Node = node.NodeName
 			if unsaved[r.QueueID] == self && !r.Behind {
@@ -382,7 +382,7 @@ func (d *draft) awaitTurn(
 		return nil
 	}
 	turn := observe.Turn{Action: plan.StopForBackup(self), Desired: c.Desired(), Observe: observeCluster,
-		Ready: hasMessages}
+		Ready: checkHasMessages}
 	return turn.Await(ctx)
 }
 

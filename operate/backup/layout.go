@@ -34,9 +34,9 @@ const (
 	maxNameLength = 1024
 	// maxNodes is the size of the largest cluster.
 	maxNodes = 15
-	// maxWindow is the largest zstd compression window that is accepted, in bytes. Warren writes archives with
-	// a window of at most half that size.
-	maxWindow = 16 << 20
+	// maxZstdWindow is the largest zstd compression window that is accepted, in bytes. Warren writes archives
+	// with a window of at most half that size.
+	maxZstdWindow = 16 << 20
 	// maxAgeHeader is the maximum size in bytes of the header of age, the archive's encryption format. It is
 	// enough for a thousand recipients.
 	maxAgeHeader = 128 << 10
@@ -44,8 +44,8 @@ const (
 
 // layout checks that the entries of an archive are those that a backup writes, in the same order.
 type layout struct {
-	// nodes lists the nodes in the header whose volumes are still to come.
-	nodes []string
+	// pendingNodes lists the nodes in the header whose volumes are still to come.
+	pendingNodes []string
 	// node is the node whose volume is being read, and directory is the current directory within that volume.
 	node, directory string
 	// files lists the entries outside the volumes that have been accepted so far, and fileBytes is their total
@@ -87,8 +87,8 @@ func (l *layout) acceptFile(h *tar.Header) error {
 		return errors.New("occurs twice")
 	case len(l.files) == 0 && h.Name != headerFile, l.node != "" && h.Name != manifestFile:
 		return errors.New("is out of order")
-	case h.Name == manifestFile && len(l.nodes) > 0:
-		return fmt.Errorf("comes before the volume of %s", l.nodes[0])
+	case h.Name == manifestFile && len(l.pendingNodes) > 0:
+		return fmt.Errorf("comes before the volume of %s", l.pendingNodes[0])
 	case len(l.files) == maxFiles:
 		return fmt.Errorf("exceeds the limit of %d files outside the volumes", maxFiles)
 	case h.Size > maxFileBytes-l.fileBytes:
@@ -119,11 +119,11 @@ func isPluginFile(file string) bool {
 func (l *layout) acceptVolumeEntry(h *tar.Header) error {
 	node, name, _ := cutNode(h.Name)
 	if node != l.node {
-		if len(l.nodes) == 0 || node != l.nodes[0] {
+		if len(l.pendingNodes) == 0 || node != l.pendingNodes[0] {
 			return errors.New("does not belong to the next node in the header")
 		}
 		l.node = node
-		l.nodes = l.nodes[1:]
+		l.pendingNodes = l.pendingNodes[1:]
 		l.directory = ""
 	}
 	if !isNodeData(node, name) {

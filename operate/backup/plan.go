@@ -159,7 +159,7 @@ func (s snapshot) omissions(p plan.BackupPlan, hasMQTT bool) []string {
 // can be dropped.
 func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, mustConfirm bool) {
 	var durable, transient, autoDelete, deadLetterTargets []plan.QueueID
-	targets := s.atMostOnceTargets()
+	isAtMostOnceTarget := s.atMostOnceTargets()
 	for _, q := range s.state.Queues {
 		restarts := slices.ContainsFunc(p.Nodes, q.HasReplicaOn)
 		if q.Type != plan.Classic || q.Exclusive || !restarts {
@@ -173,7 +173,7 @@ func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, mustConfi
 		if q.Durable && q.AutoDelete {
 			autoDelete = append(autoDelete, q.QueueID)
 		}
-		if targets[q.QueueID] {
+		if isAtMostOnceTarget[q.QueueID] {
 			deadLetterTargets = append(deadLetterTargets, q.QueueID)
 		}
 	}
@@ -245,10 +245,10 @@ func (s snapshot) collectReachableQueues(r route, visited map[route]bool, queues
 				queues)
 		}
 	}
-	direct := r.exchange == "amq.direct"
+	isDirectExchange := r.exchange == "amq.direct"
 	for _, exchange := range s.routing.Exchanges {
 		if exchange.VHost == r.vhost && exchange.Name == r.exchange {
-			direct = exchange.Type == "direct"
+			isDirectExchange = exchange.Type == "direct"
 			forward(exchange.Arguments["alternate-exchange"])
 		}
 	}
@@ -258,7 +258,7 @@ func (s snapshot) collectReachableQueues(r route, visited map[route]bool, queues
 		}
 	}
 	for _, b := range s.routing.Bindings {
-		keyMatches := !direct || r.anyKey || b.RoutingKey == r.key
+		keyMatches := !isDirectExchange || r.anyKey || b.RoutingKey == r.key
 		if b.VHost != r.vhost || b.Source != r.exchange || !keyMatches {
 			continue
 		}

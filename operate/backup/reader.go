@@ -174,9 +174,9 @@ func filesUnder(directory string, files map[string][]byte) map[string][]byte {
 // only one pass over the archive.
 func (a *Archive) copyVolume(node string, to io.Writer) error {
 	// The unfinished pass can be continued if it is at the node's volume (layout.node), or has yet to reach it
-	// (layout.nodes).
+	// (layout.pendingNodes).
 	canContinue := a.reader != nil &&
-		(a.reader.layout.node == node || slices.Contains(a.reader.layout.nodes, node))
+		(a.reader.layout.node == node || slices.Contains(a.reader.layout.pendingNodes, node))
 	if !canContinue {
 		r, err := a.reopen()
 		if err != nil {
@@ -278,7 +278,7 @@ func newReader(ctx context.Context, from io.Reader, identities []age.Identity) (
 	r.input.N = math.MaxInt64
 	// Without concurrency, the decoder starts no goroutines and need not be closed.
 	r.plain, err = zstd.NewReader(decrypted, zstd.WithDecoderConcurrency(1),
-		zstd.WithDecoderMaxWindow(maxWindow), zstd.WithDecoderMaxMemory(maxWindow))
+		zstd.WithDecoderMaxWindow(maxZstdWindow), zstd.WithDecoderMaxMemory(maxZstdWindow))
 	if err != nil {
 		return nil, err
 	}
@@ -298,7 +298,7 @@ func newReader(ctx context.Context, from io.Reader, identities []age.Identity) (
 	if err := r.header.validate(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrRefused, err)
 	}
-	r.layout.nodes = r.header.Nodes
+	r.layout.pendingNodes = r.header.Nodes
 	if err := r.next(); err != nil {
 		return nil, err
 	}
@@ -365,7 +365,7 @@ func (r *reader) readFile() ([]byte, error) {
 // readManifest reads the last entry, and checks it against the header and the checksums of the earlier
 // entries.
 func (r *reader) readManifest() (Manifest, error) {
-	size := r.bytes
+	sizeBeforeManifest := r.bytes
 	text, err := r.readFile()
 	if err != nil {
 		return Manifest{}, err
@@ -384,7 +384,8 @@ func (r *reader) readManifest() (Manifest, error) {
 	if err := json.Unmarshal(text, &m); err != nil {
 		return Manifest{}, r.wrapError(err)
 	}
-	if !maps.Equal(m.Checksums, r.sums) || m.Bytes != size || !reflect.DeepEqual(m.Header, r.header) {
+	if !maps.Equal(m.Checksums, r.sums) || m.Bytes != sizeBeforeManifest ||
+		!reflect.DeepEqual(m.Header, r.header) {
 		return Manifest{}, fmt.Errorf("%w: its checksums or its header differ from its manifest", ErrDamaged)
 	}
 	if err := m.validate(); err != nil {

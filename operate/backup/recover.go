@@ -296,13 +296,13 @@ func (d *draft) saveSurvivors(
 }
 
 // missingQueues returns the queues in a node's metadata that are not among the saved queues.
-func missingQueues(known survey, saved []Queue) []plan.QueueID {
+func missingQueues(metadata survey, saved []Queue) []plan.QueueID {
 	isSaved := map[plan.QueueID]bool{}
 	for _, q := range saved {
 		isSaved[q.QueueID] = true
 	}
 	var missing []plan.QueueID
-	for _, q := range known.Queues {
+	for _, q := range metadata.Queues {
 		if !isSaved[q.QueueID] {
 			missing = append(missing, q.QueueID)
 		}

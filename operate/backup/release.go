@@ -41,12 +41,12 @@ type checkpoint struct {
 	Horizon time.Time `json:"horizon"`
 	// Expiring lists the queues that were not emptied and have a message that expires after the horizon.
 	Expiring []plan.QueueID `json:"expiring"`
-	// Deployed is the time at which the cluster was first seen to be complete.
-	Deployed time.Time `json:"deployed,omitzero"`
+	// CompletedAt is the time at which the cluster was first seen to be complete.
+	CompletedAt time.Time `json:"deployed,omitzero"`
 	// VHost is the temporary virtual host of the holding queues.
 	VHost string `json:"vhost"`
-	// Holds lists the queues that were emptied, each with its holding queue.
-	Holds []heldQueue `json:"holds"`
+	// HeldQueues lists the queues that were emptied, each with its holding queue.
+	HeldQueues []heldQueue `json:"holds"`
 	// Declarations has one entry for each classic queue that was removed from the restored data because the
 	// queue itself would have expired (x-expires) during the deployment. Each entry contains the encoded data
 	// that keepQueuesAlive needs to declare the queue again.
@@ -58,9 +58,9 @@ type heldQueue struct {
 	plan.QueueID
 	// Holding is the queue in which the messages wait.
 	Holding rabbitmq.QueueName `json:"holding"`
-	// Started is set while messages are leaving the holding queue, and Done is set once that queue is empty.
-	Started bool `json:"started,omitempty"`
-	Done    bool `json:"done,omitempty"`
+	// Releasing is set while messages are leaving the holding queue, and Done is set once that queue is empty.
+	Releasing bool `json:"started,omitempty"`
+	Done      bool `json:"done,omitempty"`
 }
 
 // deployBy returns the latest time at which the nodes may boot on the filled volumes for the first time. A
@@ -69,7 +69,7 @@ func (r *checkpoint) deployBy() time.Time { return r.Horizon.Add(-deploymentTime
 
 // allReleased reports whether all holding queues are empty.
 func (r *checkpoint) allReleased() bool {
-	return !slices.ContainsFunc(r.Holds, func(h heldQueue) bool { return !h.Done })
+	return !slices.ContainsFunc(r.HeldQueues, func(h heldQueue) bool { return !h.Done })
 }
 
 // save stores the checkpoint in target, the stack that is being restored.
@@ -87,11 +87,11 @@ func (r *checkpoint) save(target Target) error {
 func (r *checkpoint) releaseAll(
 	ctx context.Context, c *cluster.Cluster, target Target, progress progress.Func,
 ) (Report, error) {
-	if r.Deployed.IsZero() {
-		r.Deployed = time.Now()
+	if r.CompletedAt.IsZero() {
+		r.CompletedAt = time.Now()
 	}
 	var queues []plan.QueueID
-	for _, h := range r.Holds {
+	for _, h := range r.HeldQueues {
 		queues = append(queues, h.QueueID)
 	}
 	if len(queues)+len(r.Declarations) == 0 {
@@ -105,8 +105,8 @@ func (r *checkpoint) releaseAll(
 	broker := messages.OnCluster(c)
 	defer broker.Close()
 	reasonByQueue := map[plan.QueueID]string{}
-	for i := range r.Holds {
-		h := &r.Holds[i]
+	for i := range r.HeldQueues {
+		h := &r.HeldQueues[i]
 		if h.Done {
 			continue
 		}
@@ -119,7 +119,7 @@ func (r *checkpoint) releaseAll(
 	if err := r.save(target); err != nil {
 		return Report{}, err
 	}
-	if r.allReleased() && len(r.Holds) > 0 {
+	if r.allReleased() && len(r.HeldQueues) > 0 {
 		if err := deleteVHost(ctx, c, r.VHost); err != nil {
 			return Report{}, err
 		}
@@ -144,11 +144,11 @@ func (r *checkpoint) release(
 	}
 	// If an earlier run was interrupted while it was emptying this holding queue, count the messages that it
 	// moved without recording them.
-	if h.Started {
+	if h.Releasing {
 		count.HandledEarlier += max(0, count.Waiting-waiting)
 	}
 	count.Waiting = waiting
-	h.Started = true
+	h.Releasing = true
 	if err := r.save(target); err != nil {
 		return "", err
 	}
@@ -161,7 +161,7 @@ func (r *checkpoint) release(
 	}
 	progress.Printf("Putting back %s of %q.", english.Plural(waiting, "message"), h.Name)
 	result, err := transferSaved(ctx, broker, h.Holding, broker, queue, progress)
-	count.add(result)
+	count.addTransfer(result)
 	if err != nil {
 		return "", err
 	}
@@ -170,7 +170,7 @@ func (r *checkpoint) release(
 		return "", err
 	}
 	count.Waiting = waiting
-	h.Started = false
+	h.Releasing = false
 	h.Done = waiting == 0
 	return joinReasons(result.Kept), nil
 }
@@ -191,7 +191,7 @@ func (r *checkpoint) finalReport(reasonByQueue map[plan.QueueID]string) Report {
 			c.addProblem("%d are still waiting in the virtual host %s: %s", c.Waiting, r.VHost,
 				reasonByQueue[c.QueueID])
 		}
-		if r.Deployed.After(r.Horizon) && slices.Contains(r.Expiring, c.QueueID) {
+		if r.CompletedAt.After(r.Horizon) && slices.Contains(r.Expiring, c.QueueID) {
 			c.addProblem("its messages were protected from expiring until %s, and the cluster was not complete by "+
 				"then: use --queue to restore them again", r.Horizon.UTC().Format(time.RFC3339))
 		}

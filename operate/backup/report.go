@@ -160,8 +160,8 @@ func compareWithManifest(listed Queue, actual replica) Count {
 	return c
 }
 
-// add records the result of a transfer of waiting messages.
-func (c *Count) add(result messages.Result) {
+// addTransfer records the result of a transfer of waiting messages.
+func (c *Count) addTransfer(result messages.Result) {
 	c.Restored += result.Moved
 	c.DeadLettered += result.DeadLettered
 	c.Discarded += result.Discarded

@@ -118,27 +118,27 @@ func TestADeploymentAfterTheHorizonFailsTheQueuesThatExpire(t *testing.T) {
 	r := checkpoint{Horizon: time.Now()}
 	r.Report.addNode("rabbit1", survey{Queues: []replica{q}})
 	r.recordSealed([]replica{q}, []replica{q}, true)
-	r.Deployed = r.Horizon.Add(-time.Second)
+	r.CompletedAt = r.Horizon.Add(-time.Second)
 	assert.NoError(t, r.finalReport(nil).Err())
-	r.Deployed = r.Horizon.Add(time.Second)
+	r.CompletedAt = r.Horizon.Add(time.Second)
 	assert.Error(t, r.finalReport(nil).Err())
 }
 
 func TestCheckpointSurvivesJSONRoundTrip(t *testing.T) {
 	q := savedQueue(plan.Classic, 0, 10)
 	original := checkpoint{
-		Report: Report{Counts: []Count{{Queue: q, Saved: 10, Waiting: 10}}},
-		Holds:  []heldQueue{{QueueID: q.QueueID}},
+		Report:     Report{Counts: []Count{{Queue: q, Saved: 10, Waiting: 10}}},
+		HeldQueues: []heldQueue{{QueueID: q.QueueID}},
 	}
 	result := messages.Result{Moved: 1, DeadLettered: 3, DeadLetteredTo: map[string]int{"work": 3}, Discarded: 1}
-	original.Report.count(q.QueueID).add(result)
+	original.Report.count(q.QueueID).addTransfer(result)
 	text, err := json.Marshal(original)
 	require.NoError(t, err)
 
 	var resumed checkpoint
 	require.NoError(t, json.Unmarshal(text, &resumed))
 	assert.False(t, resumed.allReleased())
-	resumed.Report.count(q.QueueID).add(result)
+	resumed.Report.count(q.QueueID).addTransfer(result)
 	assert.Equal(t, []Count{{
 		Queue: q, Saved: 10, Restored: 2, DeadLettered: 6, DeadLetteredTo: map[string]int{"work": 6}, Discarded: 2,
 	}}, resumed.finalReport(nil).Counts)

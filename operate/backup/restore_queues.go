@@ -137,17 +137,17 @@ func (a *Archive) openSources(
 	}
 	var sources []sourceQueue
 	var ids []plan.QueueID
-	for _, listed := range queues {
+	for _, manifestEntry := range queues {
 		// Look for the queue among those whose messages are restored from this node (see replica.Held).
 		i := slices.IndexFunc(nodeSurvey.Queues,
-			func(q replica) bool { return q.Held && q.QueueID == listed.QueueID })
+			func(q replica) bool { return q.Held && q.QueueID == manifestEntry.QueueID })
 		if i < 0 {
-			report.Counts = append(report.Counts, compareWithManifest(listed, replica{}))
+			report.Counts = append(report.Counts, compareWithManifest(manifestEntry, replica{}))
 			continue
 		}
-		report.Counts = append(report.Counts, compareWithManifest(listed, nodeSurvey.Queues[i]))
+		report.Counts = append(report.Counts, compareWithManifest(manifestEntry, nodeSurvey.Queues[i]))
 		sources = append(sources, sourceQueue{replica: nodeSurvey.Queues[i], broker: broker})
-		ids = append(ids, listed.QueueID)
+		ids = append(ids, manifestEntry.QueueID)
 	}
 	if err := s.Call(ctx, erlang.Replicas("prepare_transfers", nonNil(ids)), nil); err != nil {
 		return nil, fmt.Errorf("preparing the queues of %s: %w", s.Name, err)
@@ -266,7 +266,7 @@ func (q sourceQueue) restore(
 	result, err := transferSaved(ctx, q.broker, name, live, target, progress)
 	// The saved count of a stream includes entries that are not messages.
 	count.Saved -= q.TrackingEntries
-	count.add(result)
+	count.addTransfer(result)
 	if err != nil {
 		return fmt.Errorf("the restore of %q stopped after %d of %s, and the queues before it were restored: %w",
 			q.Name, count.Restored+count.DeadLettered+count.Discarded, english.Plural(count.Saved, "message"), err)

@@ -213,15 +213,15 @@ func readLocal(ctx context.Context, dir, name string, add addFunc) error {
 // fill extracts the tar file that write produces into the volume.
 func (s *sandbox) fill(ctx context.Context, write func(io.Writer) error) error {
 	reader, writer := io.Pipe()
-	stored := make(chan error, 1)
+	storeResult := make(chan error, 1)
 	go func() {
 		_, err := s.Docker.CopyToContainer(ctx, s.ID,
 			client.CopyToContainerOptions{DestinationPath: topology.DataPath, Content: reader})
-		stored <- errors.Join(err, reader.Close())
+		storeResult <- errors.Join(err, reader.Close())
 	}()
 	writeErr := write(writer)
 	_ = writer.CloseWithError(writeErr) // This never fails.
-	storeErr := <-stored
+	storeErr := <-storeResult
 	switch {
 	case writeErr != nil && !errors.Is(writeErr, io.ErrClosedPipe):
 		return writeErr
@@ -325,10 +325,10 @@ func (s *sandbox) seal(
 	ctx context.Context, a assignment, queues []replica, holdingQueues []string,
 ) ([]replica, error) {
 	lost := map[string][]rabbitmq.QueueName{}
-	var held, remove []plan.QueueID
+	var homeQueues, remove []plan.QueueID
 	for _, q := range queues {
 		if q.Held {
-			held = append(held, q.QueueID)
+			homeQueues = append(homeQueues, q.QueueID)
 		}
 		if q.Declaration != "" {
 			remove = append(remove, q.QueueID)
@@ -346,7 +346,7 @@ func (s *sandbox) seal(
 	var sealed survey
 	err := s.Call(ctx, erlang.Replicas("seal", map[string]any{
 		"base": a.Base, "others": nonNil(a.Others), "horizon": a.Horizon, "parameters": parameters,
-		"queues": nonNil(held), "remove": nonNil(remove), "holdingQueues": nonNil(holdingQueues),
+		"queues": nonNil(homeQueues), "remove": nonNil(remove), "holdingQueues": nonNil(holdingQueues),
 	}), &sealed)
 	if err != nil {
 		return nil, err

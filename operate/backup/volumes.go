@@ -24,9 +24,9 @@ import (
 // which means that it is deployed and its queues have their replicas.
 const deploymentTime = time.Hour
 
-// untrustedMemory is the highest memory limit, in bytes, of a sandbox for an unsigned archive. A sandbox is
-// a temporary node without a network that boots the archive's data.
-const untrustedMemory = 8 << 30
+// maxUntrustedMemory is the highest memory limit, in bytes, of a sandbox for an unsigned archive. A sandbox
+// is a temporary node without a network that boots the archive's data.
+const maxUntrustedMemory = 8 << 30
 
 // unpack copies each volume of the archive into a sandbox that it creates by calling open. It appends the
 // sandboxes to all, so that the caller can close them even after an error.
@@ -118,8 +118,8 @@ func (a *Archive) fillVolumes(
 	// The nodes boot one at a time to save memory. The base node is last, because only its metadata survives,
 	// and that metadata must include the holding queues of the other nodes. A holding queue is a temporary
 	// queue that protects messages from expiring until the cluster is complete.
-	base := slices.IndexFunc(all, func(s *sandbox) bool { return s.Name == m.Base })
-	bootOrder := slices.Concat(all[:base], all[base+1:], all[base:base+1])
+	baseIndex := slices.IndexFunc(all, func(s *sandbox) bool { return s.Name == m.Base })
+	bootOrder := slices.Concat(all[:baseIndex], all[baseIndex+1:], all[baseIndex:baseIndex+1])
 	var holdingQueues []string
 	for _, s := range bootOrder {
 		progress.Printf("Booting %s in isolation.", s.Name)
@@ -155,7 +155,7 @@ func (r *checkpoint) holdMessages(
 	var bytes int64
 	for _, q := range queues {
 		if q.needsHolding() {
-			holding := rabbitmq.QueueName{VHost: r.VHost, Name: fmt.Sprint("held-", len(r.Holds)+len(holds)+1)}
+			holding := rabbitmq.QueueName{VHost: r.VHost, Name: fmt.Sprint("held-", len(r.HeldQueues)+len(holds)+1)}
 			holds = append(holds, heldQueue{QueueID: q.QueueID, Holding: holding})
 			bytes += q.Bytes
 		}
@@ -187,7 +187,7 @@ func (r *checkpoint) holdMessages(
 		}
 		r.Report.count(h.QueueID).Waiting = result.Moved
 	}
-	r.Holds = append(r.Holds, holds...)
+	r.HeldQueues = append(r.HeldQueues, holds...)
 	return records, nil
 }
 
@@ -248,8 +248,8 @@ func (a *Archive) unpackTemporary(
 		return Manifest{}, err
 	}
 	memory := a.Memory
-	if !a.Signed && (memory == 0 || memory > untrustedMemory) {
-		memory = untrustedMemory
+	if !a.Signed && (memory == 0 || memory > maxUntrustedMemory) {
+		memory = maxUntrustedMemory
 	}
 	return a.unpack(ctx, all, progress, func(node string) (*sandbox, error) {
 		return newSandbox(ctx, docker, image, memory, node, mount.Mount{})
@@ -305,14 +305,14 @@ func (a *Archive) Rehearse(
 // more.
 func estimateRestoreTime(m Manifest, unpacking, booting time.Duration) time.Duration {
 	const (
-		// boots is the duration of the deployment, measured in boots of one node.
-		boots = 4
+		// bootsPerDeployment is the duration of the deployment, measured in boots of one node.
+		bootsPerDeployment = 4
 		// copies is the number of additional replicas of the data.
 		copies = 2
 		// perQueue is the time that it takes to add the replicas of one quorum queue or stream.
 		perQueue = 400 * time.Millisecond
 	)
-	total := (1+copies)*unpacking + booting + boots*booting/time.Duration(len(m.Nodes))
+	total := (1+copies)*unpacking + booting + bootsPerDeployment*booting/time.Duration(len(m.Nodes))
 	for _, q := range m.Queues {
 		if q.Type != plan.Classic {
 			total += perQueue

@@ -25,9 +25,9 @@ type Cluster struct {
 	engines engine.Group
 	// containerHosts maps each container name to the name of the stack's host that runs the container.
 	containerHosts map[string]string
-	// http is the transport for the management API and the HAProxy statistics.
-	http   *http.Transport
-	rabbit *rabbitmq.Client
+	// transport is the transport for the management API and the HAProxy statistics.
+	transport *http.Transport
+	rabbit    *rabbitmq.Client
 	// tls is the client TLS configuration, or nil if the stack does not use TLS.
 	tls *tls.Config
 }
@@ -42,7 +42,7 @@ func Open(outputs topology.Outputs) (*Cluster, error) {
 	if err != nil || management.Hostname() == "" {
 		return nil, fmt.Errorf("stack output managementUrl: %q is not a URL with a host", outputs.ManagementURL)
 	}
-	config, err := outputs.TLSConfig()
+	tlsConfig, err := outputs.TLSConfig()
 	if err != nil {
 		return nil, err
 	}
@@ -55,9 +55,9 @@ func Open(outputs topology.Outputs) (*Cluster, error) {
 		host:           management.Hostname(),
 		engines:        engines,
 		containerHosts: hostsByContainer(outputs),
-		tls:            config,
-		http: &http.Transport{
-			TLSClientConfig: config,
+		tls:            tlsConfig,
+		transport: &http.Transport{
+			TLSClientConfig: tlsConfig,
 			DialContext:     (&net.Dialer{Timeout: 2 * time.Second}).DialContext,
 			// A node can be paused or killed at any time, and a stale idle connection would give misleading results.
 			// Connections are therefore only kept long enough for consecutive requests.
@@ -70,7 +70,7 @@ func Open(outputs topology.Outputs) (*Cluster, error) {
 
 // Close releases the connections to the Docker engines.
 func (c *Cluster) Close() error {
-	c.http.CloseIdleConnections()
+	c.transport.CloseIdleConnections()
 	return c.engines.Close()
 }
 

@@ -28,12 +28,13 @@ import (
 func TestFollowersCallElectionsAtOnce(t *testing.T) {
 	c := livetest.Open(t)
 	victim, survivors := c.Nodes()[2], c.Nodes()[:2]
-	const queues = 12
+	const queueCount = 12
 
-	elections := killLeader(t, c, victim, queues)
+	elections := killLeader(t, c, victim, queueCount)
 	assert.Positive(t, elections[survivors[0].Name], "%v", elections)
 	assert.Positive(t, elections[survivors[1].Name], "%v", elections)
-	assert.GreaterOrEqual(t, elections[survivors[0].Name]+elections[survivors[1].Name], queues, "%v", elections)
+	assert.GreaterOrEqual(t, elections[survivors[0].Name]+elections[survivors[1].Name], queueCount, "%v",
+		elections)
 
 	// The control: disable the module on the surviving nodes until the test ends.
 	for _, node := range survivors {
@@ -45,7 +46,7 @@ func TestFollowersCallElectionsAtOnce(t *testing.T) {
 			assert.NoError(t, err)
 		})
 	}
-	assert.Empty(t, killLeader(t, c, victim, queues))
+	assert.Empty(t, killLeader(t, c, victim, queueCount))
 }
 
 // A node dies while its consumers hold unacknowledged messages. Other consumers must receive those messages
@@ -110,10 +111,10 @@ var electionLogLine = regexp.MustCompile(`Node rabbit@\S+ is gone: calling an el
 
 // killLeader declares queues that are led by victim, kills victim, waits for new leaders, and starts it
 // again. It returns the number of immediate elections that each node started, keyed by node name.
-func killLeader(t *testing.T, c *cluster.Cluster, victim topology.NodeOutput, queues int) map[string]int {
+func killLeader(t *testing.T, c *cluster.Cluster, victim topology.NodeOutput, queueCount int) map[string]int {
 	t.Helper()
 	start := time.Now()
-	names := make([]string, queues)
+	names := make([]string, queueCount)
 	for i := range names {
 		names[i] = fmt.Sprintf("warren-test-%d-%d", start.Unix(), i)
 		q := traffic.Queue{Name: names[i], Type: "quorum", Replicas: 3, Node: victim.NodeName}

@@ -69,9 +69,9 @@ func (c *Cluster) ServersOf(ctx context.Context, balancer topology.LoadBalancerO
 	return servers, nil
 }
 
-// processConnections extracts the connection limit and the current number of connections of the whole
+// processConnectionsPattern extracts the connection limit and the current number of connections of the whole
 // HAProxy process from the header of the HTML statistics page. The CSV format contains neither.
-var processConnections = regexp.MustCompile(`(?s)maxconn = </b> *(\d+).*?current conns = (\d+)`)
+var processConnectionsPattern = regexp.MustCompile(`(?s)maxconn = </b> *(\d+).*?current conns = (\d+)`)
 
 // ConnectionsOf returns a load balancer's number of open connections and its connection limit, or zeros if
 // they cannot be read. The limit is lower than configured if the Docker engine allows too few open files.
@@ -79,7 +79,7 @@ func (c *Cluster) ConnectionsOf(
 	ctx context.Context, balancer topology.LoadBalancerOutput,
 ) (open, limit int64) {
 	page, _ := c.statistics(ctx, balancer, "") // After an error, the page is empty and does not match.
-	if match := processConnections.FindSubmatch(page); match != nil {
+	if match := processConnectionsPattern.FindSubmatch(page); match != nil {
 		limit, _ = strconv.ParseInt(string(match[1]), 10, 64) // The pattern only matches digits.
 		open, _ = strconv.ParseInt(string(match[2]), 10, 64)
 	}
@@ -88,31 +88,31 @@ func (c *Cluster) ConnectionsOf(
 
 // statistics fetches a load balancer's statistics page. The suffix, such as ";csv", is appended to its URL.
 func (c *Cluster) statistics(
-	ctx context.Context, balancer topology.LoadBalancerOutput, options string,
+	ctx context.Context, balancer topology.LoadBalancerOutput, urlSuffix string,
 ) ([]byte, error) {
-	page, err := c.statsURL(balancer)
+	pageURL, err := c.statsURL(balancer)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, page+options, nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, pageURL+urlSuffix, nil)
 	if err != nil {
 		return nil, fmt.Errorf("stack output statsUrl: %w", err)
 	}
 	request.Close = true // An idle connection would count as a client of the load balancer.
 	request.SetBasicAuth(c.outputs.Username, c.outputs.StatsPassword)
-	response, err := c.http.RoundTrip(request)
+	response, err := c.transport.RoundTrip(request)
 	if err != nil {
-		return nil, fmt.Errorf("reading the HAProxy statistics at %s: %w", page, err)
+		return nil, fmt.Errorf("reading the HAProxy statistics at %s: %w", pageURL, err)
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("reading the HAProxy statistics at %s: %s", page, response.Status)
+		return nil, fmt.Errorf("reading the HAProxy statistics at %s: %s", pageURL, response.Status)
 	}
 	text, err := io.ReadAll(response.Body)
 	if err != nil {
-		return nil, fmt.Errorf("reading the HAProxy statistics at %s: %w", page, err)
+		return nil, fmt.Errorf("reading the HAProxy statistics at %s: %w", pageURL, err)
 	}
 	return text, nil
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func TestHostsOfMonitoringContainers(t *testing.T) {
-	config, err := stackconfig.New("test", topology.Config{
+	stack, err := stackconfig.New("test", topology.Config{
 		Hosts: []topology.Host{
 			{Name: "h1", Engine: "ssh://a", Address: "192.0.2.1"},
 			{Name: "h2", Engine: "ssh://b", Address: "192.0.2.2"},
@@ -20,10 +20,10 @@ func TestHostsOfMonitoringContainers(t *testing.T) {
 		Monitoring: topology.MonitoringConfig{Enabled: true},
 	})
 	require.NoError(t, err)
-	hosts := hostsByContainer(config.Outputs(topology.Secrets{}))
+	hosts := hostsByContainer(stack.Outputs(topology.Secrets{}))
 	// A monitor is a Prometheus together with its Alertmanager. Two of the three hosts run one.
-	require.Len(t, config.Monitors(), 2)
-	for _, monitor := range config.Monitors() {
+	require.Len(t, stack.Monitors(), 2)
+	for _, monitor := range stack.Monitors() {
 		assert.Equal(t, monitor.Host, hosts[monitor.ContainerName(topology.PrometheusHost)])
 		assert.Equal(t, monitor.Host, hosts[monitor.ContainerName(topology.AlertmanagerHost)])
 	}

@@ -30,20 +30,21 @@ func (c *Cluster) RabbitMQ() *rabbitmq.Client { return c.rabbit }
 
 func (c *Cluster) newRabbitMQ() *rabbitmq.Client {
 	return rabbitmq.New(rabbitmq.Config{
-		Username: c.outputs.Username, Password: c.outputs.Password, Locate: c.managementAddress, Transport: c.http,
-		Tools: containerTools{c}, Timeout: RequestTimeout, ListTimeout: listTimeout,
+		Username: c.outputs.Username, Password: c.outputs.Password, Locate: c.managementAddress,
+		Transport: c.transport,
+		Tools:     containerTools{c}, Timeout: RequestTimeout, ListTimeout: listTimeout,
 	})
 }
 
 // managementAddress returns the published address of a node's management API. It takes the host part of the
 // node's Erlang name (not a Docker host), and the port inside the node's container.
-func (c *Cluster) managementAddress(host string, port int) (address string, overTLS bool, err error) {
+func (c *Cluster) managementAddress(nodeHostname string, port int) (address string, overTLS bool, err error) {
 	for _, node := range c.outputs.Nodes {
-		if topology.HostOfNode(node.NodeName) == host && port == topology.ManagementPort {
+		if topology.HostOfNode(node.NodeName) == nodeHostname && port == topology.ManagementPort {
 			return c.address(node.Host, node.ManagementPort), c.tls != nil, nil
 		}
 	}
-	return "", false, fmt.Errorf("the stack does not publish port %d of node %q", port, host)
+	return "", false, fmt.Errorf("the stack does not publish port %d of node %q", port, nodeHostname)
 }
 
 // containerTools runs RabbitMQ's CLI tools inside the container of the target node.

@@ -39,7 +39,9 @@ var (
 //
 // StackOutputs runs `pulumi stack output` directly. The Automation API would run the same command, but it
 // first runs `pulumi stack select`, which changes the stack that the user's next command acts on.
-func StackOutputs(ctx context.Context, dir, stack, name string) (outputs topology.Outputs, err error) {
+func StackOutputs(
+	ctx context.Context, dir, stack, componentName string,
+) (outputs topology.Outputs, err error) {
 	root, err := project.Find(dir)
 	if err != nil {
 		return outputs, err
@@ -50,12 +52,12 @@ func StackOutputs(ctx context.Context, dir, stack, name string) (outputs topolog
 	}
 
 	outputs, err = DecodeOutputs(bytes.NewReader(text))
-	if err != nil || name != "" {
+	if err != nil || componentName != "" {
 		text, err = runPulumiStack(ctx, root, stack, "export")
 		if err != nil {
 			return outputs, err
 		}
-		outputs, err = componentOutputs(text, name)
+		outputs, err = componentOutputs(text, componentName)
 	}
 	if errors.Is(err, ErrNotUp) {
 		return outputs,
@@ -186,18 +188,18 @@ func ReadOutputs(path string) (topology.Outputs, error) {
 }
 
 // explainPulumiError converts a failure of the Pulumi CLI into an error that explains what to do.
-func explainPulumiError(name string, err error, stderr string) error {
+func explainPulumiError(stack string, err error, stderr string) error {
 	stderr = strings.TrimSpace(stderr)
 	if strings.Contains(stderr, "no stack named") {
 		return fmt.Errorf("%w: %q. If the stack is already deployed, change to the directory that contains its "+
-			"state, or set PULUMI_BACKEND_URL. To create a new cluster, run `warren up --stack %s`", ErrNoStack, name,
-			name)
+			"state, or set PULUMI_BACKEND_URL. To create a new cluster, run `warren up --stack %s`", ErrNoStack, stack,
+			stack)
 	}
 	if stderr == "" {
-		return fmt.Errorf("reading the outputs of stack %q: %w", name, err)
+		return fmt.Errorf("reading the outputs of stack %q: %w", stack, err)
 	}
-	if passphraseErr := project.PassphraseError(name, stderr); passphraseErr != nil {
+	if passphraseErr := project.PassphraseError(stack, stderr); passphraseErr != nil {
 		return passphraseErr
 	}
-	return fmt.Errorf("reading the outputs of stack %q: %w: %s", name, err, stderr)
+	return fmt.Errorf("reading the outputs of stack %q: %w: %s", stack, err, stderr)
 }

@@ -330,12 +330,12 @@ func saveScreenshots(t *testing.T, s Server, name string) {
 // page.js shows a few headline numbers, such as the confirm rate, and looks them up by panel title and
 // legend. This test fails if a title or a legend is reworded without updating the script.
 func TestKeyNumbersReferToExistingSeries(t *testing.T) {
-	var series []string
+	var validLookups []string
 	for _, dashboard := range monitoring.Dashboards(monitoring.Stack{}) {
 		for _, panel := range dashboard.Panels {
-			series = append(series, fmt.Sprintf("%q", panel.Title))
+			validLookups = append(validLookups, fmt.Sprintf("%q", panel.Title))
 			for _, query := range panel.Queries {
-				series = append(series, fmt.Sprintf("%q, %q", panel.Title, query.Legend))
+				validLookups = append(validLookups, fmt.Sprintf("%q, %q", panel.Title, query.Legend))
 			}
 		}
 	}
@@ -345,6 +345,6 @@ func TestKeyNumbersReferToExistingSeries(t *testing.T) {
 	lookups := regexp.MustCompile(`total\((".*?")\)`).FindAllStringSubmatch(string(script), -1)
 	require.NotEmpty(t, lookups)
 	for _, lookup := range lookups {
-		assert.Contains(t, series, lookup[1])
+		assert.Contains(t, validLookups, lookup[1])
 	}
 }

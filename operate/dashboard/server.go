@@ -166,9 +166,9 @@ func (s Server) queryPlot(ctx context.Context, panel monitoring.Panel, grid time
 			plot.Error = err.Error()
 			return plot
 		}
-		for _, stream := range series {
+		for _, oneSeries := range series {
 			plot.Series = append(plot.Series,
-				Line{formatLegend(query.Legend, stream.Metric), grid.align(stream.Values)})
+				Line{formatLegend(query.Legend, oneSeries.Metric), grid.align(oneSeries.Values)})
 		}
 	}
 	return plot

@@ -37,13 +37,13 @@ func Find(ctx context.Context, c *cluster.Cluster) ([]rabbitmq.QueueName, error)
 	})
 }
 
-// route is the exchange and routing key that a queue dead-letters to. The fields hold strings, but have the
-// type any because the exchange and key come from untyped queue arguments or policies. The key is nil if
-// the messages keep their own routing keys.
-type route struct{ vhost, exchange, key any }
+// deadLetterRoute is the exchange and routing key that a queue dead-letters to. The fields hold strings,
+// but have the type any because the exchange and key come from untyped queue arguments or policies. The key
+// is nil if the messages keep their own routing keys.
+type deadLetterRoute struct{ vhost, exchange, key any }
 
 // mayMatch reports whether messages on this route could match a binding.
-func (r route) mayMatch(b binding) bool {
+func (r deadLetterRoute) mayMatch(b binding) bool {
 	if r.vhost != b.VHost || r.exchange != b.Source || b.DestinationType != "queue" {
 		return false
 	}
@@ -60,10 +60,10 @@ func (r route) mayMatch(b binding) bool {
 // targets of other queues, with two exceptions: streams, and delay queues. A delay queue dead-letters its
 // messages again after a TTL.
 func deadLetterQueues(queues []rabbitmq.Queue, bindings []binding) []rabbitmq.QueueName {
-	routes := map[route]bool{}
+	routes := map[deadLetterRoute]bool{}
 	for _, q := range queues {
 		if exchange := effectiveSetting(q, "dead-letter-exchange"); exchange != nil {
-			routes[route{q.VHost, exchange, effectiveSetting(q, "dead-letter-routing-key")}] = true
+			routes[deadLetterRoute{q.VHost, exchange, effectiveSetting(q, "dead-letter-routing-key")}] = true
 		}
 	}
 	targets := map[rabbitmq.QueueName]bool{}

@@ -50,9 +50,9 @@ func waitForServerState(t *testing.T, c *cluster.Cluster, node, state, reason st
 	t.Logf("%s is %s (%s) after %s", node, state, reason, time.Since(start).Round(10*time.Millisecond))
 }
 
-// signalVM is a script that sends the signal named in $1 to the Erlang VM in a container. It searches
+// signalVMScript is a script that sends the signal named in $1 to the Erlang VM in a container. It searches
 // /proc, because not every image has pkill.
-const signalVM = `for process in /proc/[0-9]*; do
+const signalVMScript = `for process in /proc/[0-9]*; do
 	[ "$(cat "$process/comm" 2>/dev/null)" != beam.smp ] || kill -"$1" "${process#/proc/}"
 done`
 
@@ -96,9 +96,9 @@ func TestTheLoadBalancerFollowsReadiness(t *testing.T) {
 	livetest.WaitHealthy(t, c)
 
 	t.Log("freezing the Erlang VM while the agent keeps running")
-	run("bash", "-c", signalVM, "signal", "STOP")
+	run("bash", "-c", signalVMScript, "signal", "STOP")
 	waitForServerState(t, c, node.Name, "DOWN (agent)", "has not responded")
-	run("bash", "-c", signalVM, "signal", "CONT")
+	run("bash", "-c", signalVMScript, "signal", "CONT")
 	waitForServerState(t, c, node.Name, "UP", "")
 	livetest.WaitHealthy(t, c)
 

@@ -67,7 +67,7 @@ var certificateRules = []rule[CertificateStatus]{
 		explain: explainCertificate,
 	},
 	{
-		kind: "certificate-ends", warning: true,
+		kind: "certificate-ends", isWarning: true,
 		check: func(s *Status, c CertificateStatus) string {
 			remaining := c.Expires.Sub(s.Time)
 			return reportIf(s.Time.After(c.WarnAfter),

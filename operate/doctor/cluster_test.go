@@ -79,15 +79,15 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 // that the doctor suggests.
 func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 	c := livetest.Open(t)
-	node, other := c.Nodes()[2], c.Nodes()[0]
-	run := func(t *testing.T, command ...string) {
+	node, overloadedNode := c.Nodes()[2], c.Nodes()[0]
+	runOnNode := func(t *testing.T, command ...string) {
 		t.Helper()
 		_, err := c.Run(t.Context(), node.Container, command...)
 		require.NoError(t, err)
 	}
 
 	t.Run("node-drained", func(t *testing.T) {
-		run(t, "rabbitmq-upgrade", "drain")
+		runOnNode(t, "rabbitmq-upgrade", "drain")
 		runDockerFixes(t, waitForDiagnosis(t, c, "node-drained"))
 		livetest.WaitHealthy(t, c)
 	})
@@ -97,7 +97,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		livetest.WaitHealthy(t, c)
 	})
 	t.Run("app-stopped", func(t *testing.T) {
-		run(t, "rabbitmqctl", "stop_app")
+		runOnNode(t, "rabbitmqctl", "stop_app")
 		runDockerFixes(t, waitForDiagnosis(t, c, "app-stopped"))
 		livetest.WaitHealthy(t, c)
 	})
@@ -112,7 +112,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 	})
 	t.Run("too-few-replicas", func(t *testing.T) {
 		target := livetest.DeclareQuorumQueue(t, c)
-		run(t, "rabbitmq-queues", "delete_member", "--vhost", "/", target.Queue, node.NodeName)
+		runOnNode(t, "rabbitmq-queues", "delete_member", "--vhost", "/", target.Queue, node.NodeName)
 		runDockerFixes(t, waitForDiagnosis(t, c, "too-few-replicas"))
 		livetest.WaitHealthy(t, c)
 	})
@@ -127,7 +127,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		// The server's name is the virtual host "/", escaped as %2F, followed by an underscore and the queue's
 		// name.
 		for _, n := range c.Nodes() {
-			run(t, "rabbitmqctl", "eval", fmt.Sprintf(`ra:force_delete_server(quorum_queues, {'%%2F_%s', '%s'}).`,
+			runOnNode(t, "rabbitmqctl", "eval", fmt.Sprintf(`ra:force_delete_server(quorum_queues, {'%%2F_%s', '%s'}).`,
 				name, n.NodeName))
 		}
 		diagnosis := waitForDiagnosis(t, c, "queue-half-deleted")
@@ -139,7 +139,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		// The name looks like a flag, which the suggested commands must allow for.
 		const name = "--warren-test-stream"
 		livetest.DeclareQueue(t, c, name, map[string]any{"x-queue-type": "stream"})
-		run(t, "rabbitmq-streams", "delete_replica", "--vhost", "/", "--", name, node.NodeName)
+		runOnNode(t, "rabbitmq-streams", "delete_replica", "--vhost", "/", "--", name, node.NodeName)
 		diagnosis := waitForDiagnosis(t, c, "too-few-replicas")
 		assert.Contains(t, diagnosis.Found, name)
 		runDockerFixes(t, diagnosis)
@@ -147,16 +147,16 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 	})
 	t.Run("replica-not-voting", func(t *testing.T) {
 		target := livetest.DeclareQuorumQueue(t, c)
-		run(t, "rabbitmq-queues", "delete_member", "--vhost", "/", target.Queue, node.NodeName)
-		run(t, "rabbitmq-queues", "add_member", "--vhost", "/", "--membership", "non_voter", target.Queue,
+		runOnNode(t, "rabbitmq-queues", "delete_member", "--vhost", "/", target.Queue, node.NodeName)
+		runOnNode(t, "rabbitmq-queues", "add_member", "--vhost", "/", "--membership", "non_voter", target.Queue,
 			node.NodeName)
 		assert.Contains(t, waitForDiagnosis(t, c, "replica-not-voting").Found, node.Name)
 	})
 	t.Run("management-refuses", func(t *testing.T) {
 		outputs := c.Outputs()
-		run(t, "rabbitmqctl", "change_password", outputs.Username, "another")
+		runOnNode(t, "rabbitmqctl", "change_password", outputs.Username, "another")
 		diagnosis := waitForDiagnosis(t, c, "management-refuses")
-		run(t, "rabbitmqctl", "change_password", outputs.Username, outputs.Password)
+		runOnNode(t, "rabbitmqctl", "change_password", outputs.Username, outputs.Password)
 		assert.Contains(t, strings.Join(diagnosis.Fix, "\n"), "list_users")
 		livetest.WaitHealthy(t, c)
 	})
@@ -165,7 +165,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		for i := range 6 {
 			name := fmt.Sprintf("warren-test-%d", i)
 			require.NoError(t, livetest.CallAPI(t.Context(), c, func(*rabbithole.Client) (*http.Response, error) {
-				return c.Management(t.Context(), other).DeclareQueue("/", name, rabbithole.QueueSettings{
+				return c.Management(t.Context(), overloadedNode).DeclareQueue("/", name, rabbithole.QueueSettings{
 					Durable:   true,
 					Arguments: map[string]any{"x-queue-type": "quorum", "x-queue-leader-locator": "client-local"},
 				})

@@ -112,15 +112,15 @@ type FindLeftovers func(context.Context, *cluster.Cluster) ([]string, error)
 
 // Examine collects the observations for [Diagnose]. It omits anything that cannot be observed because of a
 // problem in the cluster.
-func Examine(ctx context.Context, c *cluster.Cluster, leftovers FindLeftovers) (Examination, error) {
-	e, err := examine(ctx, c, leftovers)
+func Examine(ctx context.Context, c *cluster.Cluster, findLeftovers FindLeftovers) (Examination, error) {
+	e, err := examine(ctx, c, findLeftovers)
 	if err != nil {
 		return e, fmt.Errorf("examining stack %q: %w", c.Stack(), err)
 	}
 	return e, nil
 }
 
-func examine(ctx context.Context, c *cluster.Cluster, leftovers FindLeftovers) (Examination, error) {
+func examine(ctx context.Context, c *cluster.Cluster, findLeftovers FindLeftovers) (Examination, error) {
 	e := Examination{Stack: c.Stack(), Network: c.Outputs().Network, EngineOptions: c.EngineOptions()}
 	var group errgroup.Group
 	group.Go(func() (err error) {
@@ -128,7 +128,7 @@ func examine(ctx context.Context, c *cluster.Cluster, leftovers FindLeftovers) (
 		return err
 	})
 	group.Go(func() (err error) {
-		e.Leftovers, err = leftovers(ctx, c)
+		e.Leftovers, err = findLeftovers(ctx, c)
 		return err
 	})
 	if err := group.Wait(); err != nil {

@@ -84,10 +84,10 @@ func TestHealthyClusterGetsNoDiagnosis(t *testing.T) {
 // diagnosisTest describes an expected diagnosis, and how to cause it in a healthy cluster.
 type diagnosisTest struct {
 	// name is the expected Diagnosis.Name.
-	name   string
-	found  string // a substring of Diagnosis.Found
-	fix    string // a substring of Diagnosis.Fix
-	mutate func(*examinationFixture)
+	name      string
+	wantFound string // a substring of Diagnosis.Found
+	wantFix   string // a substring of Diagnosis.Fix
+	mutate    func(*examinationFixture)
 }
 
 // diagnosisTests returns at least one test case for every diagnosis.
@@ -332,11 +332,11 @@ func diagnosisTests() []diagnosisTest {
 
 func TestDiagnoses(t *testing.T) {
 	for _, test := range diagnosisTests() {
-		t.Run(test.name+" "+test.found, func(t *testing.T) {
+		t.Run(test.name+" "+test.wantFound, func(t *testing.T) {
 			e := healthyExamination()
 			test.mutate(&e)
-			diagnosis := findDiagnosis(t, e.diagnose(), test.name, test.found)
-			assert.Contains(t, strings.Join(diagnosis.Fix, "\n"), test.fix)
+			diagnosis := findDiagnosis(t, e.diagnose(), test.name, test.wantFound)
+			assert.Contains(t, strings.Join(diagnosis.Fix, "\n"), test.wantFix)
 			assert.NotEmpty(t, diagnosis.Means)
 		})
 	}
@@ -359,13 +359,13 @@ func TestSidecarDiagnosisDependsOnItsRole(t *testing.T) {
 
 // The engine of a host that is switched off cannot return logs, so the fix must not suggest reading them.
 func TestHostsThatAreOff(t *testing.T) {
-	config, err := stackconfig.New("test", topology.Config{Hosts: []topology.Host{
+	stackTopology, err := stackconfig.New("test", topology.Config{Hosts: []topology.Host{
 		{Name: "h1", Engine: "unix:///nosuch1", Address: "192.0.2.1"},
 		{Name: "h2", Engine: "unix:///nosuch2", Address: "192.0.2.2"},
 		{Name: "h3", Engine: "unix:///nosuch3", Address: "192.0.2.3"},
 	}})
 	require.NoError(t, err)
-	c, err := cluster.Open(config.Outputs(topology.Secrets{}))
+	c, err := cluster.Open(stackTopology.Outputs(topology.Secrets{}))
 	require.NoError(t, err)
 	defer c.Close()
 	noLeftovers := func(context.Context, *cluster.Cluster) ([]string, error) { return nil, nil }

@@ -153,7 +153,7 @@ func (b fakeBroker) QuorumGroups(
 
 // The remaining methods return empty results.
 
-type counts = map[rabbitmq.QueueName]int
+type countsByQueue = map[rabbitmq.QueueName]int
 
 func (fakeBroker) Streams(context.Context, string) (map[rabbitmq.QueueName][]rabbitmq.StreamReplica, error) {
 	return nil, nil
@@ -163,5 +163,5 @@ func (fakeBroker) LostReplicas(context.Context, string) (map[string][]rabbitmq.Q
 }
 func (fakeBroker) Alarms(context.Context, string) (map[string][]string, error) { return nil, nil }
 func (fakeBroker) CountQueues(context.Context, string) (int, error)            { return 0, nil }
-func (fakeBroker) Messages(context.Context, string) (counts, error)            { return nil, nil }
-func (fakeBroker) Consumers(context.Context, string) (counts, error)           { return nil, nil }
+func (fakeBroker) Messages(context.Context, string) (countsByQueue, error)     { return nil, nil }
+func (fakeBroker) Consumers(context.Context, string) (countsByQueue, error)    { return nil, nil }

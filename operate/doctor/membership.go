@@ -125,7 +125,7 @@ func (e *Examination) explainRejoin(node NodeStatus) (means string, fix []string
 		}
 	}
 	switch {
-	case !node.Responds() && e.deployed():
+	case !node.Responds() && e.isDeployedByPulumi():
 		return "The node's data is kept.", []string{
 			"# Restart the node. If its previous cluster is running and has removed it, it joins as a new member,",
 			"# and its old data is set aside on its volume. Otherwise its log explains why it does not start.",
@@ -143,7 +143,7 @@ func (e *Examination) explainRejoin(node NodeStatus) (means string, fix []string
 			dockerLogs(node.Container),
 			dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
 		}
-	case e.deployed():
+	case e.isDeployedByPulumi():
 		means = "`warren up` resolves this, and refuses to continue if data would be lost."
 		if next := describeNextSteps(decision); next != "" {
 			means += " Next: " + next + "."
@@ -225,7 +225,7 @@ func (e *Examination) explainNotInStack(member string) (string, []string) {
 		return origin + "Warren will not remove it: " + strings.Join(texts, " "),
 			[]string{"# Follow the advice above, or add the node back to warren:nodes. Then deploy:", e.upCommand()}
 	}
-	if e.deployed() {
+	if e.isDeployedByPulumi() {
 		means := origin + "At the moment, no data exists only on this node. `warren up` removes the node step " +
 			"by step, and checks this again before each step."
 		if next := describeNextSteps(reconcile); next != "" {
@@ -247,8 +247,8 @@ func (e *Examination) explainNotInStack(member string) (string, []string) {
 	return origin + "It can be removed step by step without losing data.", fix
 }
 
-// deployed reports whether Pulumi deployed the cluster, in which case `warren up` can repair it.
-func (e *Examination) deployed() bool { return e.Status.Deployed }
+// isDeployedByPulumi reports whether Pulumi deployed the cluster, in which case `warren up` can repair it.
+func (e *Examination) isDeployedByPulumi() bool { return e.Status.Deployed }
 
 // decide returns the decision of the planner (package plan) for the examined state. self is the Erlang name
 // of the node that wants to join, and is empty for scopes other than plan.ScopeJoin.

@@ -130,9 +130,9 @@ func TestEmptyNodeOfAnUnmanagedClusterMayBeReset(t *testing.T) {
 	d := findDiagnosis(t, e.diagnose(), InconsistentMembership, "rabbit2")
 	fix := strings.Join(d.Fix, "\n")
 	assert.Contains(t, fix, "docker exec warren-test-rabbit2 rabbitmqctl reset")
-	warning := strings.Index(fix, "that exist only on rabbit2")
-	require.GreaterOrEqual(t, warning, 0)
-	assert.Less(t, warning, strings.Index(fix, "rabbitmqctl reset"))
+	warningIndex := strings.Index(fix, "that exist only on rabbit2")
+	require.GreaterOrEqual(t, warningIndex, 0)
+	assert.Less(t, warningIndex, strings.Index(fix, "rabbitmqctl reset"))
 }
 
 func TestMemberThatMayNotLeaveIsNotForgotten(t *testing.T) {

@@ -190,7 +190,7 @@ func (n *NodeStatus) setOverview(o rabbitmq.Overview) {
 		n.DiskFree = int64(m.DiskFree)
 		n.DiskFreeLimit = int64(m.DiskFreeLimit)
 		n.Uptime = time.Duration(m.UptimeMillis) * time.Millisecond
-		n.Descriptors = Usage{int64(m.Descriptors), int64(m.MaxDescriptors)}
+		n.Descriptors = Usage{int64(m.FileDescriptors), int64(m.MaxFileDescriptors)}
 		n.Processes = Usage{int64(m.Processes), int64(m.MaxProcesses)}
 	}
 	slices.Sort(n.FeatureFlags)

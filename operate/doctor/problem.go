@@ -64,8 +64,8 @@ func (p Problem) String() string {
 // rule to the list for its subject.
 type rule[Subject any] struct {
 	kind Kind
-	// warning is true if the cluster keeps working despite the problem.
-	warning bool
+	// isWarning is true if the cluster keeps working despite the problem.
+	isWarning bool
 	// final is true if the remaining rules in the list are skipped once this rule has matched.
 	final bool
 	// causes lists the kinds of problem that can cause this one.
@@ -98,7 +98,7 @@ func applyRules[Subject any](
 		p.Kind = r.kind
 		p.causes = r.causes
 		p.Severity = Failure
-		if r.warning {
+		if r.isWarning {
 			p.Severity = Warning
 		}
 		p.explain = func(e *Examination) (string, []string) { return r.explain(e, subject) }

@@ -501,13 +501,13 @@ func TestSlightlyUnevenLeadersAreTolerated(t *testing.T) {
 	// An even share of 2002 queues among three nodes is 668. A node may lead that share, plus 20%, plus one
 	// queue, which is 802. The map gives the expected number of warnings for each number of queues led by one
 	// node.
-	for leaders, warnings := range map[int]int{672: 0, 802: 0, 803: 1} {
+	for leaders, wantWarnings := range map[int]int{672: 0, 802: 0, 803: 1} {
 		s := Status{Nodes: make([]NodeStatus, 3), Queues: slices.Repeat(Queues{{Type: plan.Quorum}}, 2002)}
 		for i := range leaders {
 			s.Queues[i].Leader = "first"
 		}
 		s.Nodes[0].NodeName = "first"
-		assert.Len(t, applyRules(nil, &s, nodeWarnings, s.Nodes[0], Problem{}), warnings, leaders)
+		assert.Len(t, applyRules(nil, &s, nodeWarnings, s.Nodes[0], Problem{}), wantWarnings, leaders)
 		for _, unavailable := range []NodeStatus{{Error: "container exited"}, {Drained: true}} {
 			s.Nodes[2] = unavailable
 			assert.Empty(t, applyRules(nil, &s, nodeWarnings, s.Nodes[0], Problem{}),

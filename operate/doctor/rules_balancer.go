@@ -35,7 +35,7 @@ var balancerRules = []rule[LoadBalancerStatus]{
 	},
 	{
 		// The load balancer is running low on connections: their number is near its limit.
-		kind: "connections-low", warning: true,
+		kind: "connections-low", isWarning: true,
 		check: func(_ *Status, b LoadBalancerStatus) string {
 			return b.Connections.warnIfNearLimit("connections")
 		},
@@ -61,9 +61,9 @@ func explainBalancerDown(e *Examination, b LoadBalancerStatus) (string, []string
 // of haproxy.cfg, such as the one for AMQP, and its servers are the nodes that it forwards to.
 type server struct {
 	cluster.Server
-	// listed is false if the proxy has no entry for the node. In that case, Proxy is the only field of Server
+	// isListed is false if the proxy has no entry for the node. In that case, Proxy is the only field of Server
 	// that is set.
-	listed bool
+	isListed bool
 	// node is the node's actual state, and balancer is the container name of the load balancer.
 	node     NodeStatus
 	balancer string
@@ -72,17 +72,17 @@ type server struct {
 // servers returns an entry for every combination of a node and a proxy of the load balancer.
 func (s *Status) servers(b LoadBalancerStatus) []server {
 	proxies := map[string]bool{}
-	for _, listed := range b.Servers {
-		proxies[listed.Proxy] = true
+	for _, listedServer := range b.Servers {
+		proxies[listedServer.Proxy] = true
 	}
 	var all []server
 	for _, node := range s.Nodes {
 		for _, proxy := range slices.Sorted(maps.Keys(proxies)) {
 			entry := server{Server: cluster.Server{Proxy: proxy}, node: node, balancer: b.Container}
-			for _, listed := range b.Servers {
-				if listed.Proxy == proxy && listed.Name == node.Name {
-					entry.Server = listed
-					entry.listed = true
+			for _, listedServer := range b.Servers {
+				if listedServer.Proxy == proxy && listedServer.Name == node.Name {
+					entry.Server = listedServer
+					entry.isListed = true
 				}
 			}
 			all = append(all, entry)
@@ -96,7 +96,7 @@ var serverRules = []rule[server]{
 	{
 		kind: "server-missing", final: true,
 		check: func(_ *Status, entry server) string {
-			return reportIf(!entry.listed, "is missing from the load balancer's %s proxy", entry.Proxy)
+			return reportIf(!entry.isListed, "is missing from the load balancer's %s proxy", entry.Proxy)
 		},
 		explain: func(e *Examination, _ server) (string, []string) {
 			means := "The load balancer's configuration does not include all nodes of the cluster."

@@ -11,7 +11,7 @@ var nodeWarnings = []rule[NodeStatus]{
 	{
 		// A node may lead 20% more queues than its even share, plus one queue. The share is computed from the
 		// nodes that are in service, so it is larger while other nodes are down or drained.
-		kind: "leaders-not-spread", warning: true,
+		kind: "leaders-not-spread", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
 			queues, led := 0, 0
 			for _, q := range s.Queues {
@@ -36,7 +36,7 @@ var nodeWarnings = []rule[NodeStatus]{
 	{
 		// Despite its name, MemoryLimit is RabbitMQ's high watermark and not the container's memory limit. The
 		// watermark is a fraction of the container's limit, so the node reaches the watermark first.
-		kind: "memory-low", warning: true,
+		kind: "memory-low", isWarning: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(!n.MemoryAlarm && Usage{n.MemoryUsed, n.MemoryLimit}.nearLimit(),
 				"uses %s of memory, and will block publishers at %s", FormatBytes(n.MemoryUsed),
@@ -53,7 +53,7 @@ var nodeWarnings = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "disk-low", warning: true,
+		kind: "disk-low", isWarning: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(!n.DiskAlarm && n.DiskFree > 0 && n.DiskFree < 2*n.DiskFreeLimit,
 				"has %s of free disk space, and will block publishers at %s",
@@ -69,7 +69,7 @@ var nodeWarnings = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "descriptors-low", warning: true,
+		kind: "descriptors-low", isWarning: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return n.Descriptors.warnIfNearLimit("open files")
 		},
@@ -84,7 +84,7 @@ var nodeWarnings = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "processes-low", warning: true,
+		kind: "processes-low", isWarning: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return n.Processes.warnIfNearLimit("Erlang processes")
 		},
@@ -95,7 +95,7 @@ var nodeWarnings = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "connections-low", warning: true,
+		kind: "connections-low", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
 			return Usage{int64(n.Connections), int64(s.ConnectionMax)}.warnIfNearLimit("connections")
 		},
@@ -119,10 +119,10 @@ var clusterRules = []rule[struct{}]{
 	{
 		kind: "elections-repeat",
 		check: func(s *Status, _ struct{}) string {
-			quorum, electing := 0, 0
+			quorumQueues, electing := 0, 0
 			for _, q := range s.Queues {
 				if q.Type == plan.Quorum {
-					quorum++
+					quorumQueues++
 				}
 				if q.NewTerm {
 					electing++
@@ -131,8 +131,8 @@ var clusterRules = []rule[struct{}]{
 			// The replicas are queried twice, a moment apart, and NewTerm means that an election started in between.
 			// If each queue holds only one election, few of the elections fall into that moment. A count of at least
 			// ten queues and 5% of all quorum queues therefore means that elections are repeating.
-			return reportIf(electing >= max(10, quorum/20),
-				"%d of %d quorum queues started an election during this check", electing, quorum)
+			return reportIf(electing >= max(10, quorumQueues/20),
+				"%d of %d quorum queues started an election during this check", electing, quorumQueues)
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
 			return monitoring.RunbookElectionsRepeat, []string{
@@ -164,7 +164,7 @@ var clusterRules = []rule[struct{}]{
 		},
 	},
 	{
-		kind: "connections-low", warning: true,
+		kind: "connections-low", isWarning: true,
 		check: func(s *Status, _ struct{}) string {
 			u := Usage{Limit: int64((len(s.Nodes) - 1) * s.ConnectionMax)}
 			for _, n := range s.Nodes {

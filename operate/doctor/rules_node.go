@@ -49,7 +49,7 @@ var majorityRules = []rule[struct{}]{
 // self-test checks whether the RabbitMQ internals that Warren uses work in the nodes' image.
 var featureRules = []rule[topology.FeatureFailure]{
 	{
-		kind: "feature-disabled", warning: true,
+		kind: "feature-disabled", isWarning: true,
 		check: func(_ *Status, f topology.FeatureFailure) string {
 			return "is disabled for this RabbitMQ image, so " + f.Feature.Consequence()
 		},
@@ -168,7 +168,8 @@ var nodeRules = []rule[NodeStatus]{
 				}
 			}
 			admin := e.Status.Username
-			password := shellCommand("pulumi", "stack", "output", "password", "--show-secrets", "--stack", e.Stack) +
+			pipePassword := shellCommand("pulumi", "stack", "output", "password", "--show-secrets", "--stack",
+				e.Stack) +
 				" | "
 			means := "The node rejects the administrator's username or password, so clients that use the stack's " +
 				"AMQP URLs are rejected too. Either the user was changed with rabbitmqctl, or a deployment with a new " +
@@ -177,12 +178,12 @@ var nodeRules = []rule[NodeStatus]{
 				"# Check whether the user exists:",
 				dockerExec(n, "rabbitmqctl", "list_users"),
 				"# If the password was changed by mistake, reset it to the stack's password:",
-				password + shellCommand("docker", "exec", "-i", n.Container, "rabbitmqctl", "change_password", admin),
+				pipePassword + shellCommand("docker", "exec", "-i", n.Container, "rabbitmqctl", "change_password", admin),
 				"# If the password was changed on purpose, store it in the stack (you are prompted for it), and deploy:",
 				shellCommand("pulumi", "config", "set", "--secret", "warren:adminPassword", "--stack", e.Stack),
 				e.upCommand(),
 				"# If the user was deleted, recreate it:",
-				password + shellCommand("docker", "exec", "-i", n.Container, "rabbitmqctl", "add_user", admin),
+				pipePassword + shellCommand("docker", "exec", "-i", n.Container, "rabbitmqctl", "add_user", admin),
 				dockerExec(n, "rabbitmqctl", "set_user_tags", admin, "administrator", topology.ManagedTag),
 				dockerExec(n, "rabbitmqctl", "set_permissions", admin, ".*", ".*", ".*"),
 			}
@@ -401,7 +402,7 @@ var uniformityRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "series-differs", warning: true,
+		kind: "series-differs", isWarning: true,
 		causes: []Kind{"version-mismatch"},
 		check: func(s *Status, n NodeStatus) string {
 			series, known := plan.SeriesOf(n.Version)

@@ -29,7 +29,7 @@ var classicRules = []rule[*plan.Queue]{
 		},
 	},
 	{
-		kind: NotReplicated, warning: true,
+		kind: NotReplicated, isWarning: true,
 		check: func(s *Status, q *plan.Queue) string {
 			// Applications redeclare transient queues, such as reply queues, so those need no replicas.
 			longLived := q.Durable && !q.AutoDelete && !q.Expires
@@ -115,7 +115,7 @@ var replicaRules = []rule[*plan.Queue]{
 		},
 	},
 	{
-		kind: "replica-not-voting", warning: true,
+		kind: "replica-not-voting", isWarning: true,
 		check: func(_ *Status, q *plan.Queue) string {
 			nonVoters := q.NonVoters()
 			return reportIf(len(nonVoters) > 0, "its replicas on %s are not voters yet", joinNodeNames(nonVoters))
@@ -127,7 +127,7 @@ var replicaRules = []rule[*plan.Queue]{
 		},
 	},
 	{
-		kind: "replica-behind", warning: true,
+		kind: "replica-behind", isWarning: true,
 		check: func(_ *Status, q *plan.Queue) string {
 			var lags []string
 			for _, r := range q.Replicas {
@@ -170,7 +170,7 @@ var replicaRules = []rule[*plan.Queue]{
 		},
 	},
 	{
-		kind: "delay-queue-expires", warning: true,
+		kind: "delay-queue-expires", isWarning: true,
 		check: func(_ *Status, q *plan.Queue) string {
 			return reportIf(q.Type == plan.Quorum && q.Expires && q.HasTTLOrDeadLetter,
 				"is a quorum queue that can expire while it contains delayed messages")

@@ -126,11 +126,11 @@ func TestHostsThatAreOff(t *testing.T) {
 }
 
 func TestContainersOfAStack(t *testing.T) {
-	config, err := stackconfig.New("test", topology.Config{
+	stack, err := stackconfig.New("test", topology.Config{
 		Monitoring: topology.MonitoringConfig{Enabled: true},
 	})
 	require.NoError(t, err)
-	outputs := config.Outputs(topology.Secrets{})
+	outputs := stack.Outputs(topology.Secrets{})
 	// An empty node name selects the containers of the whole stack.
 	all, err := Containers(outputs, "")
 	require.NoError(t, err)

@@ -65,7 +65,7 @@ func (m Maintenance) Stop(ctx context.Context, node topology.NodeOutput, o StopO
 	}
 	result := StopResult{Nodes: []string{node.Name}}
 	if state == container.StateRunning {
-		impact, err := m.awaitTurn(ctx, node, o.Confirm)
+		impact, err := m.awaitSafeToStop(ctx, node, o.Confirm)
 		if err != nil {
 			return StopResult{}, fmt.Errorf("%s was not stopped: %w", node.Name, err)
 		}
@@ -81,9 +81,9 @@ func (m Maintenance) Stop(ctx context.Context, node topology.NodeOutput, o StopO
 	return result, m.stopContainer(ctx, node)
 }
 
-// awaitTurn waits until it is safe to stop the node, and returns the impact of the stop. It fails
+// awaitSafeToStop waits until it is safe to stop the node, and returns the impact of the stop. It fails
 // immediately if waiting cannot make the stop safe.
-func (m Maintenance) awaitTurn(
+func (m Maintenance) awaitSafeToStop(
 	ctx context.Context, node topology.NodeOutput, confirm func(string) error,
 ) (plan.Impact, error) {
 	self := plan.NodeName(node.NodeName)
@@ -263,7 +263,7 @@ func (m Maintenance) Start(ctx context.Context, nodes []topology.NodeOutput) (St
 		return result, err
 	}
 
-	running, err := m.runningNodes(ctx)
+	running, err := m.countRunningNodes(ctx)
 	if err != nil {
 		return result, err
 	}
@@ -294,14 +294,14 @@ func (m Maintenance) Start(ctx context.Context, nodes []topology.NodeOutput) (St
 // It also ends the silence that StopAll created for the whole cluster, because the cluster is serving
 // clients again, even if some other node is still stopped.
 func (m Maintenance) EndSilences(ctx context.Context, nodes []topology.NodeOutput) error {
-	silences := []string{clusterSilenceComment}
+	silenceComments := []string{clusterSilenceComment}
 	for _, node := range nodes {
-		silences = append(silences, nodeSilenceComment(node.Name))
+		silenceComments = append(silenceComments, nodeSilenceComment(node.Name))
 	}
-	return m.unsilence(ctx, silences)
+	return m.unsilence(ctx, silenceComments)
 }
 
-func (m Maintenance) runningNodes(ctx context.Context) (int, error) {
+func (m Maintenance) countRunningNodes(ctx context.Context) (int, error) {
 	running := 0
 	for _, node := range m.Cluster.Nodes() {
 		state, err := m.Cluster.State(ctx, node.Container)
@@ -326,14 +326,14 @@ func (m Maintenance) awaitReplicas(ctx context.Context, nodes []topology.NodeOut
 			if err != nil {
 				return err
 			}
-			missing := plan.PendingCatchUp(state, m.Cluster.Desired(), names)
-			if len(missing) == 0 {
+			unmetConditions := plan.PendingCatchUp(state, m.Cluster.Desired(), names)
+			if len(unmetConditions) == 0 {
 				return nil
 			}
 			// The stage consists of the number of unmet conditions, and the sum of the log positions of the replicas
 			// that are catching up. A change in either number counts as progress and restarts the timeout.
-			stage := [2]int64{int64(len(missing)), state.CopyProgress(missing)}
-			return wait.AtStage(stage, fmt.Errorf("the start is not complete until %s", missing[0]))
+			stage := [2]int64{int64(len(unmetConditions)), state.CopyProgress(unmetConditions)}
+			return wait.AtStage(stage, fmt.Errorf("the start is not complete until %s", unmetConditions[0]))
 		})
 }
 

@@ -101,7 +101,7 @@ func (m Maintenance) unsilence(ctx context.Context, comments []string) error {
 	}
 	var firing []string
 	_ = wait.Within(ctx, resolveTimeout, time.Second, "the alerts", func(ctx context.Context) error {
-		names, err := alertmanagers.Silenced(ctx, comments)
+		names, err := alertmanagers.SilencedAlerts(ctx, comments)
 		if err != nil {
 			return err
 		}

@@ -74,7 +74,7 @@ func startNode(t *testing.T, image string) *testNode {
 	n := &testNode{t: t, docker: docker, id: id, broker: InContainer(docker, id)}
 	n.hasMessageContainers = image != "warren/rabbitmq:3.10"
 	// Start RabbitMQ in the background. It exits when the container is removed.
-	go func() { _ = n.run("bash", "-c", "rabbitmq-server >/tmp/log 2>&1") }()
+	go func() { _ = n.exec("bash", "-c", "rabbitmq-server >/tmp/log 2>&1") }()
 	t.Cleanup(func() {
 		if t.Failed() {
 			result, err := docker.Exec(context.Background(), id, "grep", "-m60", `\[error\]`, "/tmp/log")
@@ -94,8 +94,8 @@ func startNode(t *testing.T, image string) *testNode {
 	return n
 }
 
-// run runs a command in the node's container as the user rabbitmq.
-func (n *testNode) run(command ...string) error {
+// exec runs a command in the node's container as the user rabbitmq.
+func (n *testNode) exec(command ...string) error {
 	result, err := n.docker.ExecWith(context.Background(), n.id, client.ExecCreateOptions{
 		Cmd: command, User: "rabbitmq", Env: []string{"HOME=" + topology.DataPath},
 	})
@@ -261,7 +261,7 @@ func testLimitsAreNeverExceeded(n *testNode, queueType string) {
 	n.publish(from, 20, amqp.Publishing{Body: make([]byte, 1000)})
 	// The queue has a length limit of 1000 in its arguments, and of 5 in a policy. The lower limit applies.
 	// The queue already contains two messages, which must not be dropped to make room, so only three more fit.
-	require.NoError(n.t, n.run("rabbitmqctl", "set_policy", "short", "^short$", `{"max-length": 5}`))
+	require.NoError(n.t, n.exec("rabbitmqctl", "set_policy", "short", "^short$", `{"max-length": 5}`))
 	lengthLimited := n.declareQueue("short", queueType, amqp.Table{"x-max-length": 1000})
 	n.publish(lengthLimited, 2, amqp.Publishing{Body: []byte("live")})
 
@@ -415,11 +415,11 @@ func testAlarms(n *testNode) {
 	require.ErrorContains(n.t, n.broker.CheckResources(n.t.Context(), 1<<55), "before its disk alarm")
 
 	// Raise a disk alarm.
-	require.NoError(n.t, n.run("rabbitmqctl", "set_disk_free_limit", fmt.Sprint(1<<55)))
+	require.NoError(n.t, n.exec("rabbitmqctl", "set_disk_free_limit", fmt.Sprint(1<<55)))
 	_, err := n.newTransfer(from, moveAllTo(to)).Run(n.t.Context())
 	require.ErrorIs(n.t, err, ErrAlarm)
 	require.ErrorIs(n.t, n.broker.CheckResources(n.t.Context(), 0), ErrAlarm)
-	require.NoError(n.t, n.run("rabbitmqctl", "set_disk_free_limit", "1000000"))
+	require.NoError(n.t, n.exec("rabbitmqctl", "set_disk_free_limit", "1000000"))
 	n.awaitReady(from, 1)
 	n.awaitReady(to, 0)
 }

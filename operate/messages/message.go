@@ -17,8 +17,8 @@ const (
 	MQTT    = "MQTT"
 )
 
-// protocols maps the names of RabbitMQ's message container modules to protocol names.
-var protocols = map[string]string{"mc_amqpl": AMQP091, "mc_amqp": AMQP10, "mc_mqtt": MQTT}
+// protocolByModule maps the names of RabbitMQ's message container modules to protocol names.
+var protocolByModule = map[string]string{"mc_amqpl": AMQP091, "mc_amqp": AMQP10, "mc_mqtt": MQTT}
 
 // Message describes a message that was read from a queue. The exported fields are used only for decisions
 // and for display. A [Transfer] does not rebuild the message from them, but moves it in RabbitMQ's internal
@@ -105,8 +105,8 @@ type messageFields struct {
 
 func (f messageFields) toMessage(stored []byte) Message {
 	m := Message{
-		Protocol: protocols[f.Protocol], RoutingKeys: toStrings(f.RoutingKeys), Size: f.Size,
-		TTL: milliseconds(f.TTL), Properties: f.Properties,
+		Protocol: protocolByModule[f.Protocol], RoutingKeys: toStrings(f.RoutingKeys), Size: f.Size,
+		TTL: durationFromMilliseconds(f.TTL), Properties: f.Properties,
 		id: f.ID, stored: stored, metadataSize: f.MetadataSize,
 	}
 	if f.Arrived > 0 {
@@ -126,7 +126,7 @@ func (f messageFields) toMessage(stored []byte) Message {
 	// that needs more bits is ignored, and leaves Death.TTL nil.
 	const ttlBits = 38
 	if ttl, err := strconv.ParseUint(string(f.Death.Expiration), 10, ttlBits); err == nil {
-		m.Death.TTL = milliseconds(new(int64(ttl)))
+		m.Death.TTL = durationFromMilliseconds(new(int64(ttl)))
 	}
 	return m
 }

@@ -44,15 +44,15 @@ func TestResume(t *testing.T) {
 	// Resume decides how a saved message is put back into a queue. This queue has a TTL of three hours. A
 	// message that arrived a minute ago is moved and its TTL restarts. One that arrived two hours ago gets its
 	// remaining hour as its TTL, and one that arrived three hours ago is dead-lettered.
-	retry := Queue{MessageTTL: new(3 * time.Hour), DeadLetterExchange: new("")}
+	retryQueue := Queue{MessageTTL: new(3 * time.Hour), DeadLetterExchange: new("")}
 	assert.Equal(t, Decision{action: move, edit: edit{ArrivesNow: true}},
-		Resume(retry, arrivedAgo(time.Minute), now))
-	assert.Equal(t, time.Hour.Milliseconds(), *Resume(retry, arrivedAgo(2*time.Hour), now).edit.TTL,
+		Resume(retryQueue, arrivedAgo(time.Minute), now))
+	assert.Equal(t, time.Hour.Milliseconds(), *Resume(retryQueue, arrivedAgo(2*time.Hour), now).edit.TTL,
 		"restarting the TTL would make the message two hours late")
-	assert.Equal(t, expire, Resume(retry, arrivedAgo(3*time.Hour), now).action)
+	assert.Equal(t, expire, Resume(retryQueue, arrivedAgo(3*time.Hour), now).action)
 
-	retry.DeadLetterExchange = nil
-	assert.Nil(t, Resume(retry, arrivedAgo(2*time.Hour), now).edit.TTL,
+	retryQueue.DeadLetterExchange = nil
+	assert.Nil(t, Resume(retryQueue, arrivedAgo(2*time.Hour), now).edit.TTL,
 		"without a dead-letter exchange, a late expiry is harmless")
 }
 

@@ -56,13 +56,13 @@ type queueFields struct {
 func (f queueFields) toQueue(name rabbitmq.QueueName) Queue {
 	q := f.Queue
 	q.QueueName = name
-	q.MessageTTL = milliseconds(f.MessageTTL)
-	q.Expires = milliseconds(f.Expires)
+	q.MessageTTL = durationFromMilliseconds(f.MessageTTL)
+	q.Expires = durationFromMilliseconds(f.Expires)
 	return q
 }
 
-// milliseconds converts a number of milliseconds to a duration. It returns nil if count is nil.
-func milliseconds(count *int64) *time.Duration {
+// durationFromMilliseconds converts a number of milliseconds to a duration. It returns nil if count is nil.
+func durationFromMilliseconds(count *int64) *time.Duration {
 	if count == nil {
 		return nil
 	}

@@ -20,9 +20,9 @@ const (
 	maxBatchBytes = 16 << 20
 	// stallTimeout is how long a batch is retried before the transfer fails.
 	stallTimeout = 3 * time.Minute
-	// returnTimeout is how long a transfer waits for its unacknowledged messages to be requeued after a node
+	// requeueTimeout is how long a transfer waits for its unacknowledged messages to be requeued after a node
 	// has failed. By default, a quorum queue requeues them after a minute.
-	returnTimeout = 90 * time.Second
+	requeueTimeout = 90 * time.Second
 	// maxRestarts is the number of times that a transfer may restart from the head of the queue without having
 	// removed a message.
 	maxRestarts = 3
@@ -248,7 +248,7 @@ func (r *transferRun) beginPass(ctx context.Context) error {
 	}
 	// Wait until the messages that the lost connection held have been requeued. The wait is limited, because
 	// the additional unacknowledged messages may belong to other consumers.
-	if current.Unacknowledged > r.source.Unacknowledged && time.Since(r.disconnectedAt) < returnTimeout {
+	if current.Unacknowledged > r.source.Unacknowledged && time.Since(r.disconnectedAt) < requeueTimeout {
 		return errors.New("the messages of a lost connection have not been requeued yet")
 	}
 

@@ -90,11 +90,11 @@ func planAbort(snap snapshot, owned definitions.Owned) abortPlan {
 // checkAbort returns an error if an abort would harm applications or messages. It changes nothing.
 func (m *Migration) checkAbort(ctx context.Context) error {
 	startedAt := time.Now()
-	current, err := m.readRecord(ctx)
+	migrationRecord, err := m.readRecord(ctx)
 	if err != nil {
 		return err
 	}
-	if !current.exists {
+	if !migrationRecord.exists {
 		return errors.New("no migration is in progress on this stack")
 	}
 	distinctErr := m.checkDistinct(ctx)
@@ -149,7 +149,7 @@ func movedClients(snap snapshot, administrator string) []Client {
 // abortObstacles returns the problems that prevent messages from being moved back and that waiting would
 // not resolve.
 func abortObstacles(snap snapshot, queues abortPlan) []string {
-	lines := unrouted(snap)
+	lines := unroutedLines(snap)
 	var backlog int64
 	for _, from := range queues.linkable {
 		backlog += from.Bytes
@@ -169,7 +169,7 @@ func abortObstacles(snap snapshot, queues abortPlan) []string {
 
 // checkAbortChanges returns an error if an abort would alter messages or leave some behind.
 func (m *Migration) checkAbortChanges(ctx context.Context, snap snapshot, queues abortPlan) error {
-	lines := abortChanges(snap, queues)
+	lines := describeAbortChanges(snap, queues)
 	// If an abort is already in progress, an earlier run has examined the messages, and links may be running.
 	if !snap.record.Aborting {
 		broker := messages.OnCluster(m.Stack)
@@ -194,8 +194,9 @@ func (m *Migration) checkAbortChanges(ctx context.Context, snap snapshot, queues
 	return refuse("the abort cannot preserve everything. To proceed anyway, use --accept-changes", lines...)
 }
 
-// abortChanges returns one line for each queue whose messages would stay behind or be treated differently.
-func abortChanges(snap snapshot, queues abortPlan) []string {
+// describeAbortChanges returns one line for each queue whose messages would stay behind or be treated
+// differently.
+func describeAbortChanges(snap snapshot, queues abortPlan) []string {
 	var lines []string
 	for _, from := range queues.stranded {
 		to := snap.old.queues[from.id()]
@@ -230,13 +231,13 @@ func (m *Migration) examineMessages(
 	m.Progress.Printf("examining the messages of %s", q.id())
 	transfer := messages.Transfer{
 		From: broker, To: broker, Queue: rabbitmq.QueueName{VHost: q.VHost, Name: q.Name}, Progress: m.Progress,
-		Done: func() bool { return change != "" }, Details: q.deadLettersByOwnKeys(),
+		Done: func() bool { return change != "" }, Details: q.deadLettersWithOriginalKeys(),
 		Decide: func(message messages.Message) messages.Decision {
 			switch {
 			case message.Protocol != messages.AMQP091:
 				change = "contains " + message.Protocol + " messages, which would be converted to AMQP 0-9-1 and lose " +
 					"the properties that AMQP 0-9-1 does not support"
-			case q.deadLettersByOwnKeys() && message.HasBCC():
+			case q.deadLettersWithOriginalKeys() && message.HasBCC():
 				change = "contains messages that were published with a BCC header. They would lose those routing keys, " +
 					"and could be dead-lettered to another queue or to none"
 			case int64(message.Size) > maxSize:
@@ -271,7 +272,7 @@ func (m *Migration) drain(ctx context.Context) (snapshot, error) {
 		if !m.AcceptChanges {
 			err := refuse("new messages have arrived that cannot be moved back. To leave them in the stack, use "+
 				"--accept-changes",
-				abortChanges(snap, queues)...)
+				describeAbortChanges(snap, queues)...)
 			if err != nil {
 				return err
 			}

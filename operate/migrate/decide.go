@@ -111,12 +111,12 @@ func decide(s situation) decision {
 	}
 	// A sample of the messages is needed for two purposes: to detect RPC requests, whose replies could not
 	// reach the old cluster, and to find oversize messages if the sample can cover the whole queue.
-	checksReplies := s.vhostInUse && !approved
-	checksSizes := s.mayHaveOversizeMessage() && from.canSample() && from.sampleSize() == from.Ready
+	mustCheckForRPC := s.vhostInUse && !approved
+	mustCheckSizes := s.mayHaveOversizeMessage() && from.canSample() && from.sampleSize() == from.Ready
 	switch {
-	case (checksReplies || checksSizes) && from.Ready > 0 && !s.sample.Taken:
+	case (mustCheckForRPC || mustCheckSizes) && from.Ready > 0 && !s.sample.Taken:
 		return decision{needsSample: true, reason: "its messages have not been checked yet: " + runStartHint}
-	case checksReplies && !s.sample.Taken:
+	case mustCheckForRPC && !s.sample.Taken:
 		return decision{reason: "it has no messages that would show whether it carries RPC requests: keep " +
 			"`warren migrate start --follow` running" + moveHint}
 	}

@@ -251,7 +251,7 @@ func (m *Migration) removeShovels(ctx context.Context) error {
 // removeRoutes removes the exchanges, bindings, catch-all queues and policies of the links from one
 // cluster. The shovels must have been removed already. removeRoutes skips virtual hosts whose catch-all
 // queue contains messages, and returns the names of those virtual hosts.
-func removeRoutes(ctx context.Context, state *live.State) (kept []string, err error) {
+func removeRoutes(ctx context.Context, state *live.State) (keptVHosts []string, err error) {
 	if err := state.Refresh(ctx); err != nil {
 		return nil, err
 	}
@@ -265,7 +265,7 @@ func removeRoutes(ctx context.Context, state *live.State) (kept []string, err er
 			return nil, fmt.Errorf("checking that %s is empty: %w", q.ID, err)
 		}
 		if len(messages) > 0 {
-			kept = append(kept, q.VHost)
+			keptVHosts = append(keptVHosts, q.VHost)
 			continue
 		}
 		if err := state.Delete(ctx, live.Path("queues", q.VHost, q.Name)); err != nil {
@@ -281,9 +281,10 @@ func removeRoutes(ctx context.Context, state *live.State) (kept []string, err er
 	}
 	var ids []definitions.ID
 	for _, item := range state.Actual.Items {
-		if item.BelongsToMigration() && slices.Contains(kinds, item.Kind) && !slices.Contains(kept, item.VHost) {
+		if item.BelongsToMigration() && slices.Contains(kinds, item.Kind) &&
+			!slices.Contains(keptVHosts, item.VHost) {
 			ids = append(ids, item.ID)
 		}
 	}
-	return kept, state.Remove(ctx, ids)
+	return keptVHosts, state.Remove(ctx, ids)
 }

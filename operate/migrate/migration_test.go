@@ -128,7 +128,8 @@ parameters: [{component: shovel, name: s, value: {}}]`)
 		fmt.Sprint(plan.Notes))
 	assert.ErrorContains(t, (&Migration{}).checkChanges(plan), "exchange ring")
 	assert.NoError(t, (&Migration{Options: Options{AcceptChanges: true}}).checkChanges(plan))
-	assert.ErrorContains(t, (&Migration{Options: Options{Move: []string{"q", "typo"}}}).checkNames(plan), "typo")
+	assert.ErrorContains(t, (&Migration{Options: Options{Move: []string{"q", "typo"}}}).checkMoveFlag(plan),
+		"typo")
 
 	snap.record.Accepted = plan.Changes
 	assert.Empty(t, unacceptedChanges(snap))
@@ -222,8 +223,8 @@ func TestAbortAccountsForEveryQueue(t *testing.T) {
 	assert.Len(t, queues.linkable, 1)
 	_, waitingFor := undrained(snap, queues)
 	assert.Contains(t, waitingFor, "queue delay")
-	require.Len(t, abortChanges(snap, queues), 1)
-	assert.Contains(t, abortChanges(snap, queues)[0], "queue new")
+	require.Len(t, describeAbortChanges(snap, queues), 1)
+	assert.Contains(t, describeAbortChanges(snap, queues)[0], "queue new")
 }
 
 func TestAbortDoesNotLinkToAnUnavailableOrFullQueue(t *testing.T) {
@@ -245,7 +246,7 @@ func TestAbortDoesNotLinkToAnUnavailableOrFullQueue(t *testing.T) {
 func TestAbortDoesNotLinkToAnExpiringQueue(t *testing.T) {
 	snap := testSnapshot(t, 0, 1)
 	snap.old.addQueue("q", func(q *queue) { q.Arguments["x-expires"] = 19.0 })
-	assert.Contains(t, fmt.Sprint(abortChanges(snap, planAbort(snap, nil))),
+	assert.Contains(t, fmt.Sprint(describeAbortChanges(snap, planAbort(snap, nil))),
 		"would expire with these messages")
 
 	// A delay queue has a message TTL and a dead-letter exchange, and so empties itself.

@@ -286,13 +286,13 @@ func (m *Migration) observeLinks(ctx context.Context) (map[definitions.ID]link, 
 	return links, nil
 }
 
-// erlangText matches a quoted string in an Erlang term.
-var erlangText = regexp.MustCompile(`"((?:[^"\\]|\\.)*)"`)
+// erlangString matches a quoted string in an Erlang term.
+var erlangString = regexp.MustCompile(`"((?:[^"\\]|\\.)*)"`)
 
 // extractReason extracts the readable text from the Erlang term that RabbitMQ reports when a shovel fails.
 func extractReason(reason string) string {
 	longest := ""
-	for _, match := range erlangText.FindAllStringSubmatch(reason, -1) {
+	for _, match := range erlangString.FindAllStringSubmatch(reason, -1) {
 		if len(match[1]) > len(longest) {
 			longest = match[1]
 		}

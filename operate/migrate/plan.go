@@ -113,19 +113,19 @@ func (m *Migration) checkResources(ctx context.Context, old clusterView) error {
 func exceededVHostLimits(snap snapshot, declared []definitions.Item) []string {
 	planned := definitions.New(slices.Values(slices.Concat(snap.stack.definitions.Items, declared)))
 	linkCounts := map[string]int{}
-	oldClients := map[string]int{}
-	stackQueues := map[string]int{}
+	oldClientCounts := map[string]int{}
+	stackQueueCounts := map[string]int{}
 	for _, q := range snap.old.queues {
 		if q.immovableReason() == "" {
 			linkCounts[q.VHost]++
 		}
 	}
 	for _, client := range snap.old.clients {
-		oldClients[client.VHost]++
+		oldClientCounts[client.VHost]++
 	}
 	for _, q := range planned.OfKind(definitions.Queue) {
 		if !q.BelongsToMigration() {
-			stackQueues[q.VHost]++
+			stackQueueCounts[q.VHost]++
 		}
 	}
 	var lines []string
@@ -140,9 +140,9 @@ func exceededVHostLimits(snap snapshot, declared []definitions.Item) []string {
 		}
 		// Each link has a connection to both clusters. The links of a virtual host also share one extra queue in
 		// the stack, the catch-all queue, which receives the messages whose destination queue is gone.
-		check(snap.old.definitions, "the old cluster", "max-connections", linkCounts[vhost]+oldClients[vhost])
-		check(planned, "the stack", "max-connections", linkCounts[vhost]+oldClients[vhost])
-		check(planned, "the stack", "max-queues", stackQueues[vhost]+1)
+		check(snap.old.definitions, "the old cluster", "max-connections", linkCounts[vhost]+oldClientCounts[vhost])
+		check(planned, "the stack", "max-connections", linkCounts[vhost]+oldClientCounts[vhost])
+		check(planned, "the stack", "max-queues", stackQueueCounts[vhost]+1)
 	}
 	return lines
 }
@@ -233,7 +233,7 @@ const bccChange = "messages that were published with a BCC header lose those rou
 func bccChanges(queues map[definitions.ID]queue) []string {
 	var names []string
 	for id, q := range queues {
-		if q.deadLettersByOwnKeys() && q.immovableReason() == "" {
+		if q.deadLettersWithOriginalKeys() && q.immovableReason() == "" {
 			names = append(names, id.String())
 		}
 	}

@@ -61,10 +61,10 @@ const queueColumns = "vhost,name,type,state,auto_delete,exclusive,arguments,effe
 	"message_stats.get,message_stats.get_no_ack,message_stats.get_empty," +
 	"message_stats.get_details,message_stats.get_no_ack_details,message_stats.get_empty_details"
 
-// deadLettersByOwnKeys reports whether the queue dead-letters messages with their original routing keys,
-// because it has no dead-letter routing key. The original keys include those from a message's BCC header.
-// RabbitMQ does not deliver that header, so a link cannot copy those keys.
-func (q queue) deadLettersByOwnKeys() bool {
+// deadLettersWithOriginalKeys reports whether the queue dead-letters messages with their original routing
+// keys, because it has no dead-letter routing key. The original keys include those from a message's BCC
+// header. RabbitMQ does not deliver that header, so a link cannot copy those keys.
+func (q queue) deadLettersWithOriginalKeys() bool {
 	return q.hasSetting("dead-letter-exchange") && !q.hasSetting("dead-letter-routing-key")
 }
 

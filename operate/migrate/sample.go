@@ -148,13 +148,13 @@ func summarizeSample(old clusterView, id definitions.ID, messages []sampledMessa
 	return result
 }
 
-// oversizeError matches RabbitMQ's error for a message that is too large.
-var oversizeError = regexp.MustCompile(`message size (\d+) is larger`)
+// oversizeErrorPattern matches RabbitMQ's error for a message that is too large.
+var oversizeErrorPattern = regexp.MustCompile(`message size (\d+) is larger`)
 
 // rejectedSize returns the size of the oversized message that made the link (a queue's shovel) fail, or 0
 // if the link did not fail for that reason.
 func (l link) rejectedSize() int64 {
-	match := oversizeError.FindStringSubmatch(l.problem)
+	match := oversizeErrorPattern.FindStringSubmatch(l.problem)
 	if match == nil {
 		return 0
 	}

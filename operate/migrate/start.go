@@ -29,7 +29,7 @@ func (m *Migration) Start(ctx context.Context) (Plan, error) {
 	if err != nil {
 		return plan, fmt.Errorf("nothing was changed:\n%w", err)
 	}
-	if err := errors.Join(m.checkNames(plan), m.checkChanges(plan)); err != nil {
+	if err := errors.Join(m.checkMoveFlag(plan), m.checkChanges(plan)); err != nil {
 		return plan, fmt.Errorf("nothing was changed:\n%w", err)
 	}
 
@@ -70,17 +70,17 @@ func (m *Migration) Start(ctx context.Context) (Plan, error) {
 	return plan, err
 }
 
-// checkNames returns an error if --move names a queue that the old cluster does not have, or that cannot be
-// linked.
-func (m *Migration) checkNames(plan Plan) error {
-	var lines []string
+// checkMoveFlag returns an error if --move names a queue that the old cluster does not have, or that cannot
+// be linked.
+func (m *Migration) checkMoveFlag(plan Plan) error {
+	var unknownQueues []string
 	for _, name := range m.Move {
 		if !slices.ContainsFunc(plan.Status.Queues, func(q QueueStatus) bool { return q.Name == name }) {
-			lines = append(lines, name)
+			unknownQueues = append(unknownQueues, name)
 		}
 	}
 	return refuse("--move names queues that the old cluster does not have, or whose messages cannot be moved",
-		lines...)
+		unknownQueues...)
 }
 
 // checkChanges returns an error if the plan has changes, which are the things that the migration cannot
@@ -182,13 +182,13 @@ func (m *Migration) reconcile(ctx context.Context, snap snapshot) error {
 	if err := m.recordRejectedSizes(ctx, &snap); err != nil {
 		return err
 	}
-	var unchecked []queue
+	var toSample []queue
 	for _, from := range snap.old.sortedQueues() {
 		if decide(snap.situation(from, m.Options)).needsSample {
-			unchecked = append(unchecked, from)
+			toSample = append(toSample, from)
 		}
 	}
-	if err := m.takeSamples(ctx, &snap, unchecked); err != nil {
+	if err := m.takeSamples(ctx, &snap, toSample); err != nil {
 		return err
 	}
 
@@ -244,7 +244,7 @@ func (m *Migration) Follow(ctx context.Context) error {
 		if len(status.Pending()) == 0 {
 			return nil
 		}
-		m.reportChanges(status, reported)
+		m.reportNextSteps(status, reported)
 		if err := m.reconcile(ctx, snap); err != nil {
 			return err
 		}
@@ -295,8 +295,8 @@ func (m *Migration) declareMissing(ctx context.Context) error {
 	return m.declare(ctx, plan)
 }
 
-// reportChanges reports each queue whose next step has changed since it was last reported.
-func (m *Migration) reportChanges(status Status, reported map[definitions.ID]string) {
+// reportNextSteps reports each queue whose next step has changed since it was last reported.
+func (m *Migration) reportNextSteps(status Status, reported map[definitions.ID]string) {
 	var lines []string
 	for _, q := range status.Queues {
 		id := queueID(q.VHost, q.Name)

@@ -96,7 +96,8 @@ func (m *Migration) Status(ctx context.Context) (Status, error) {
 func makeStatus(snap snapshot, options Options) Status {
 	status := Status{
 		Queues: []QueueStatus{}, Immovable: []Immovable{}, Clients: append([]Client{}, snap.old.clients...),
-		Missing: missingDefinitions(snap), Unrouted: unrouted(snap), Alarms: append([]string{}, snap.alarms()...),
+		Missing: missingDefinitions(snap), Unrouted: unroutedLines(snap),
+		Alarms: append([]string{}, snap.alarms()...),
 	}
 	for _, from := range snap.old.sortedQueues() {
 		if from.immovableReason() == "" {
@@ -193,8 +194,8 @@ func missingDefinitions(snap snapshot) []definitions.ID {
 	return missing
 }
 
-// unrouted returns a line for each of the stack's catch-all queues that contains messages.
-func unrouted(snap snapshot) []string {
+// unroutedLines returns a line for each of the stack's catch-all queues that contains messages.
+func unroutedLines(snap snapshot) []string {
 	lines := []string{}
 	for _, vhost := range slices.Sorted(maps.Keys(snap.stack.catchAll)) {
 		if q := snap.stack.catchAll[vhost]; q.Messages > 0 {
@@ -204,9 +205,9 @@ func unrouted(snap snapshot) []string {
 	return lines
 }
 
-func describeUnrouted(vhost, messages string) string {
+func describeUnrouted(vhost, messageCountText string) string {
 	return fmt.Sprintf("the stack's %s contains %s whose destination queue was missing. Run `warren migrate "+
-		"start` to redeclare that queue and deliver them", queueID(vhost, catchAllName), messages)
+		"start` to redeclare that queue and deliver them", queueID(vhost, catchAllName), messageCountText)
 }
 
 // Pending returns a line for each queue, definition and client that still has to move.

@@ -178,9 +178,9 @@ func (r *moveRun) moveBindings(ctx context.Context) error {
 		return err
 	}
 	var missing []definitions.Item
-	var old []definitions.ID
+	var oldBindings []definitions.ID
 	for _, binding := range bindingsOf(r.state.Actual, r.ID(r.From)) {
-		old = append(old, binding.ID)
+		oldBindings = append(oldBindings, binding.ID)
 		moved := binding.WithDestination(r.To)
 		if _, exists := r.state.Actual.Find(moved.ID); !exists {
 			missing = append(missing, moved)
@@ -192,10 +192,10 @@ func (r *moveRun) moveBindings(ctx context.Context) error {
 	for _, binding := range missing {
 		r.result.Changes = append(r.result.Changes, live.Result{ID: binding.ID, Outcome: live.Created})
 	}
-	if err := r.state.Remove(ctx, old); err != nil {
+	if err := r.state.Remove(ctx, oldBindings); err != nil {
 		return err
 	}
-	for _, id := range old {
+	for _, id := range oldBindings {
 		r.result.Changes = append(r.result.Changes, live.Result{ID: id, Outcome: live.Removed})
 	}
 	return nil

@@ -39,12 +39,12 @@ func Successor(
 			arguments[key] = definitions.ParseScalar(value)
 		}
 	}
-	const limit = "x-delivery-limit"
-	_, limitOverridden := overrides[limit]
+	const deliveryLimitArgument = "x-delivery-limit"
+	_, limitOverridden := overrides[deliveryLimitArgument]
 	becomesQuorum := queueType == topology.QuorumQueue && old.QueueType() != topology.QuorumQueue
 	if becomesQuorum && series.LimitsDeliveries() && !limitOverridden {
 		// The old queue had no delivery limit, so disable the default limit of quorum queues.
-		arguments[limit] = int64(-1)
+		arguments[deliveryLimitArgument] = int64(-1)
 	}
 	arguments[topology.QueueTypeArgument] = queueType
 	return definitions.NewItem(definitions.Queue, map[string]any{

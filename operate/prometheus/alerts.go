@@ -44,7 +44,7 @@ type Alert struct {
 // Prometheus has not loaded the stack's rules, because no alert could fire in that case.
 func (c *Client) Alerts(ctx context.Context) ([]Alert, error) {
 	results, err := queryAll(ctx, c.servers, func(ctx context.Context, s server) ([]v1.Alert, error) {
-		if err := c.checkRules(ctx, s); err != nil {
+		if err := c.checkRulesLoaded(ctx, s); err != nil {
 			return nil, err
 		}
 		result, err := v1.NewAPI(s).Alerts(ctx)
@@ -98,8 +98,8 @@ func labelsToMap(labels model.LabelSet) map[string]string {
 	return m
 }
 
-// checkRules returns an error if an external Prometheus has not loaded the stack's alert rules.
-func (c *Client) checkRules(ctx context.Context, s server) error {
+// checkRulesLoaded returns an error if an external Prometheus has not loaded the stack's alert rules.
+func (c *Client) checkRulesLoaded(ctx context.Context, s server) error {
 	if !c.remote {
 		return nil
 	}

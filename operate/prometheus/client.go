@@ -163,15 +163,15 @@ func (c *Client) Range(
 		return nil, err
 	}
 	var merged model.Matrix
-	known := map[model.Fingerprint]*model.SampleStream{}
+	seriesByLabels := map[model.Fingerprint]*model.SampleStream{}
 	for _, result := range results {
 		matrix, _ := result.(model.Matrix)
 		for _, series := range matrix {
-			if first := known[series.Metric.Fingerprint()]; first != nil {
+			if first := seriesByLabels[series.Metric.Fingerprint()]; first != nil {
 				first.Values = mergeSamples(first.Values, series.Values)
 				continue
 			}
-			known[series.Metric.Fingerprint()] = series
+			seriesByLabels[series.Metric.Fingerprint()] = series
 			merged = append(merged, series)
 		}
 	}

@@ -57,9 +57,9 @@ func (a *Alertmanagers) Silence(ctx context.Context, comment string, until time.
 	return err
 }
 
-// Silenced returns the names of the firing alerts that are suppressed by a silence with one of the
+// SilencedAlerts returns the names of the firing alerts that are suppressed by a silence with one of the
 // comments.
-func (a *Alertmanagers) Silenced(ctx context.Context, comments []string) ([]string, error) {
+func (a *Alertmanagers) SilencedAlerts(ctx context.Context, comments []string) ([]string, error) {
 	results, err := queryAll(ctx, a.servers, func(ctx context.Context, s server) ([]string, error) {
 		ids, err := s.silenceIDs(ctx, comments)
 		if err != nil {

@@ -37,9 +37,9 @@ type certificateFile struct {
 	// job is the name of the container that installs the file during a deployment, or empty if there is none.
 	// jobPath is the location of the file's copy in that container.
 	job, jobPath string
-	// presented returns the chain that the server presents to clients. It is nil if clients cannot see the
+	// presentedChain returns the chain that the server presents to clients. It is nil if clients cannot see the
 	// certificate.
-	presented func(context.Context) ([]*x509.Certificate, error)
+	presentedChain func(context.Context) ([]*x509.Certificate, error)
 	// reload makes the server reread the file. It is nil if the server does that by itself.
 	reload func(context.Context) error
 }
@@ -52,7 +52,10 @@ func certificateFiles(c *cluster.Cluster) []certificateFile {
 		all = append(all, certificateFile{
 			name: node.Name, container: node.Container, path: topology.CertificatePath,
 			job: node.JoinJob, jobPath: topology.UploadedCertificatePath, reload: reload,
-			presented: func(ctx context.Context) ([]*x509.Certificate, error) { return c.CertificateOf(ctx, node) },
+			presentedChain: func(ctx context.Context) ([]*x509.Certificate,
+				error) {
+				return c.CertificateOf(ctx, node)
+			},
 		}, certificateFile{
 			name: node.Name + ", between nodes", container: node.Container, path: topology.InterNodePath,
 			job: node.JoinJob, jobPath: topology.UploadedInterNodePath, reload: reload, optional: true,
@@ -65,7 +68,7 @@ func certificateFiles(c *cluster.Cluster) []certificateFile {
 			path: topology.LoadBalancerCertificatePath, mode: 0o600,
 			job: balancer.Config, jobPath: topology.UploadedCertificatePath,
 			reload: func(ctx context.Context) error { return reloadHAProxy(ctx, c, balancer) },
-			presented: func(ctx context.Context) ([]*x509.Certificate, error) {
+			presentedChain: func(ctx context.Context) ([]*x509.Certificate, error) {
 				return c.CertificateOfBalancer(ctx, balancer)
 			},
 		})
@@ -73,7 +76,7 @@ func certificateFiles(c *cluster.Cluster) []certificateFile {
 	webServer := func(container, address string) certificateFile {
 		return certificateFile{
 			name: shortName(container), container: container, path: monitoring.CertificatePath,
-			presented: func(ctx context.Context) ([]*x509.Certificate, error) {
+			presentedChain: func(ctx context.Context) ([]*x509.Certificate, error) {
 				parsed, err := url.Parse(address)
 				if err != nil {
 					return nil, err
@@ -106,13 +109,13 @@ func (file certificateFile) activate(ctx context.Context, wanted *x509.Certifica
 					return err
 				}
 			}
-			if file.presented == nil {
+			if file.presentedChain == nil {
 				return nil
 			}
 			// If the server does not present the expected certificate, the next attempt reloads it. An earlier,
 			// interrupted run may have replaced the file without reloading the server.
 			mustReload = true
-			chain, err := file.presented(ctx)
+			chain, err := file.presentedChain(ctx)
 			if err != nil {
 				return err
 			}

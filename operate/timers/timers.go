@@ -41,19 +41,19 @@ func Backup(directory string, keep int, key string) Timer {
 }
 
 // BackupCheck returns the timer that rehearses a restore of the newest archive in a directory every week.
-func BackupCheck(directory, key string) Timer {
+func BackupCheck(directory, keyFile string) Timer {
 	return Timer{
 		Task: topology.TaskBackupCheck, Description: "check of the newest backup", Schedule: "Sun *-*-* 05:00",
 		AlertAfter: (7*24 + 4) * time.Hour, Directory: directory,
-		Arguments: append([]string{"backup", directory + "/", "--check"}, keyFlag(key)...),
+		Arguments: append([]string{"backup", directory + "/", "--check"}, keyFlag(keyFile)...),
 	}
 }
 
-func keyFlag(key string) []string {
-	if key == "" {
+func keyFlag(keyFile string) []string {
+	if keyFile == "" {
 		return nil
 	}
-	return []string{"--key", key}
+	return []string{"--key", keyFile}
 }
 
 // Renewal returns the timer that checks every hour whether certificates are due, and renews those that are.

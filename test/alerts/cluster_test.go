@@ -74,8 +74,9 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 	require.NoError(t, err)
 	assert.NotContains(t, string(raw), address)
 
-	verdict := runFault(t, c, client, memoryAlarm)
-	require.Equal(t, report.Passed, verdict.Status(), "with the correct rule: %v", verdict.Failures())
+	scenarioReport := runFault(t, c, client, memoryAlarm)
+	require.Equal(t, report.Passed, scenarioReport.Status(), "with the correct rule: %v",
+		scenarioReport.Failures())
 	select {
 	case severity := <-notifications:
 		assert.Equal(t, string(monitoring.Critical), severity)
@@ -85,14 +86,14 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 
 	t.Log("the same scenario fails if the rule in the running Prometheus is broken")
 	rules := monitoring.Rules(monitoring.FromFirstHost(out))
-	broken := slices.IndexFunc(rules, func(r monitoring.Rule) bool { return r.Name == "MemoryAlarm" })
+	ruleIndex := slices.IndexFunc(rules, func(r monitoring.Rule) bool { return r.Name == "MemoryAlarm" })
 	// The expression stays valid, but no longer matches when there is a memory alarm.
-	rules[broken].Expr += " + 1 == 1"
+	rules[ruleIndex].Expr += " + 1 == 1"
 	replaceRules(t, s, c, client, monitoring.RuleFile(c.Stack(), rules))
-	verdict = runFault(t, c, client, memoryAlarm)
-	assert.Equal(t, report.Failed, verdict.Status())
+	scenarioReport = runFault(t, c, client, memoryAlarm)
+	assert.Equal(t, report.Failed, scenarioReport.Status())
 	kinds := map[checker.Kind]int{}
-	for _, v := range verdict.Verdict.Violations {
+	for _, v := range scenarioReport.Verdict.Violations {
 		kinds[v.Kind]++
 	}
 	assert.Equal(t, map[checker.Kind]int{checker.AlertMissing: 1}, kinds,
@@ -144,12 +145,12 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 	}
 	var rows strings.Builder
 	needsFiveNodes := func(f fault.Fault) bool { return slices.Contains(fiveNodeFaults, f.Name) }
-	if three := slices.DeleteFunc(slices.Clone(faults), needsFiveNodes); len(three) > 0 {
-		t.Run("three nodes", func(t *testing.T) { fireAlerts(t, three, 3, &rows) })
+	if onThreeNodes := slices.DeleteFunc(slices.Clone(faults), needsFiveNodes); len(onThreeNodes) > 0 {
+		t.Run("three nodes", func(t *testing.T) { fireAlerts(t, onThreeNodes, 3, &rows) })
 	}
 	if slices.ContainsFunc(faults, needsFiveNodes) {
-		five := slices.DeleteFunc(faults, func(f fault.Fault) bool { return !needsFiveNodes(f) })
-		t.Run("five nodes", func(t *testing.T) { fireAlerts(t, five, 5, &rows) })
+		onFiveNodes := slices.DeleteFunc(faults, func(f fault.Fault) bool { return !needsFiveNodes(f) })
+		t.Run("five nodes", func(t *testing.T) { fireAlerts(t, onFiveNodes, 5, &rows) })
 	}
 	t.Logf("| fault | alert | after | must be within |\n|---|---|---|---|\n%s", rows.String())
 }

@@ -24,8 +24,8 @@ const benchSeconds = 10
 // a Producer and a plain amqp091-go publisher.
 type benchCase struct{ size, window, pairs int }
 
-func (l benchCase) String() string {
-	return fmt.Sprintf("size=%d/window=%d/clients=%d", l.size, l.window, l.pairs)
+func (bench benchCase) String() string {
+	return fmt.Sprintf("size=%d/window=%d/clients=%d", bench.size, bench.window, bench.pairs)
 }
 
 // BenchmarkProducerAgainstBare compares Producer with an optimal publish loop in plain amqp091-go, which is
@@ -33,29 +33,29 @@ func (l benchCase) String() string {
 // quorum queues, directly on the leader's node. The benchmark reports both rates and their ratio. The two
 // run concurrently under the same conditions, so the ratio is meaningful even on a busy machine.
 func BenchmarkProducerAgainstBare(b *testing.B) {
-	for _, l := range []benchCase{
+	for _, bench := range []benchCase{
 		{1 << 10, 256, 3}, {1 << 10, 256, 1}, {1 << 10, 1, 1}, {1 << 10, 1, 8},
 		{64 << 10, 256, 1}, {64 << 10, 16, 3}, {16, 1000, 1},
 	} {
-		b.Run(l.String(), func(b *testing.B) { l.run(b) })
+		b.Run(bench.String(), func(b *testing.B) { bench.run(b) })
 	}
 }
 
-func (l benchCase) run(b *testing.B) {
-	node := readOutputs(b).AMQPURLs[0]
+func (bench benchCase) run(b *testing.B) {
+	nodeURL := readOutputs(b).AMQPURLs[0]
 	args := amqp.Table{"x-queue-leader-locator": "client-local", "x-max-length": 10_000}
-	body := make([]byte, l.size)
+	body := make([]byte, bench.size)
 	ctx := context.Background()
-	var bare, producer atomic.Int64
+	var bareConfirmed, producerConfirmed atomic.Int64
 	for b.Loop() {
 		var loops []func(stop <-chan struct{})
-		for range l.pairs {
-			loops = append(loops, l.bareLoop(b, node, declareQueue(b, node, args), body, &bare))
-			p := newTestProducer(b, []string{node}, WithWindow(l.window))
-			queue := declareQueue(b, node, args)
+		for range bench.pairs {
+			loops = append(loops, bench.bareLoop(b, nodeURL, declareQueue(b, nodeURL, args), body, &bareConfirmed))
+			p := newTestProducer(b, []string{nodeURL}, WithWindow(bench.window))
+			queue := declareQueue(b, nodeURL, args)
 			require.NoError(b, p.Publish(ctx, Message{RoutingKey: queue})) // wait for the connection
 			loops = append(loops, func(stop <-chan struct{}) {
-				l.publishLoop(stop, &producer, func() func() bool {
+				bench.publishLoop(stop, &producerConfirmed, func() func() bool {
 					c, err := p.PublishAsync(ctx, Message{RoutingKey: queue, Body: body})
 					if err != nil {
 						return func() bool { return false }
@@ -73,19 +73,19 @@ func (l benchCase) run(b *testing.B) {
 		running.Wait()
 	}
 	seconds := float64(b.N * benchSeconds)
-	b.ReportMetric(float64(bare.Load())/seconds, "bare-messages/s")
-	b.ReportMetric(float64(producer.Load())/seconds, "producer-messages/s")
-	b.ReportMetric(float64(producer.Load())/float64(bare.Load()), "ratio")
+	b.ReportMetric(float64(bareConfirmed.Load())/seconds, "bare-messages/s")
+	b.ReportMetric(float64(producerConfirmed.Load())/seconds, "producer-messages/s")
+	b.ReportMetric(float64(producerConfirmed.Load())/float64(bareConfirmed.Load()), "ratio")
 }
 
 // bareLoop opens a channel with plain amqp091-go, and returns a function that runs publishLoop on that
 // channel.
-func (l benchCase) bareLoop(b *testing.B, node, queue string, body []byte,
+func (bench benchCase) bareLoop(b *testing.B, nodeURL, queue string, body []byte,
 	confirmed *atomic.Int64) func(<-chan struct{}) {
-	ch := dialBroker(b, node)
+	ch := dialBroker(b, nodeURL)
 	require.NoError(b, ch.Confirm(false))
 	return func(stop <-chan struct{}) {
-		l.publishLoop(stop, confirmed, func() func() bool {
+		bench.publishLoop(stop, confirmed, func() func() bool {
 			c, err := ch.PublishWithDeferredConfirm("", queue, true, false, amqp.Publishing{
 				MessageId:   "00000000-0000-0000-0000-000000000000",
 				ContentType: "application/octet-stream", Timestamp: time.Now(),
@@ -102,19 +102,19 @@ func (l benchCase) bareLoop(b *testing.B, node, queue string, body []byte,
 // publishLoop publishes until stop is closed, with at most l.window unconfirmed messages, and counts the
 // confirmed messages. publish sends one message, and returns a function that waits for the confirm and
 // reports whether it was positive.
-func (l benchCase) publishLoop(
+func (bench benchCase) publishLoop(
 	stop <-chan struct{}, confirmed *atomic.Int64, publish func() (wait func() bool),
 ) {
 	// window is a ring of the wait functions of the latest messages. Before a slot is reused, the loop waits
 	// for the confirm of the message in it.
-	window := make([]func() bool, l.window)
+	window := make([]func() bool, bench.window)
 	for i := 0; ; i++ {
 		select {
 		case <-stop:
 			return
 		default:
 		}
-		slot := i % l.window
+		slot := i % bench.window
 		if wait := window[slot]; wait != nil && wait() {
 			confirmed.Add(1)
 		}

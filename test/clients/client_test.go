@@ -166,19 +166,19 @@ func TestStream(t *testing.T) {
 	proxy := startProxy(t, u.Host)
 	proxyURI := changeURI(t, outputs.AMQPURL, func(u *url.URL) { u.Host = proxy.address() })
 	var mu sync.Mutex
-	var order []string
+	var handledBodies []string
 	failed := false
 	// The handler fails once, after it has handled 100 messages, and breaks the connection halfway through the
 	// stream.
 	consumer, _ := startConsumer(t, []string{proxyURI}, queue, func(_ context.Context, d Delivery) error {
 		mu.Lock()
 		defer mu.Unlock()
-		if len(order) == 100 && !failed {
+		if len(handledBodies) == 100 && !failed {
 			failed = true
 			return errors.New("not yet")
 		}
-		order = append(order, string(d.Body))
-		if len(order) == messages/2 {
+		handledBodies = append(handledBodies, string(d.Body))
+		if len(handledBodies) == messages/2 {
 			proxy.closeConnections()
 		}
 		return nil
@@ -186,12 +186,13 @@ func TestStream(t *testing.T) {
 	eventually(t, func() bool {
 		mu.Lock()
 		defer mu.Unlock()
-		return len(order) > 0 && order[len(order)-1] == fmt.Sprint(messages-1)
+		return len(handledBodies) > 0 && handledBodies[len(handledBodies)-1] == fmt.Sprint(messages-1)
 	}, "the consumer should reach the end of the stream")
 	require.EqualValues(t, 1, consumer.Stats().Reconnects)
-	require.LessOrEqual(t, len(order), messages+1, "only the message that was being handled may be read again")
+	require.LessOrEqual(t, len(handledBodies), messages+1,
+		"only the message that was being handled may be read again")
 	seen := map[string]bool{}
-	for _, body := range order {
+	for _, body := range handledBodies {
 		seen[body] = true
 	}
 	require.Len(t, seen, messages)

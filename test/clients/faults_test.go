@@ -30,18 +30,18 @@ func TestEveryMessageIsHandledOnceUnderFaults(t *testing.T) {
 		interval = time.Second / 1000 // paces the messages so that publishing outlasts the faults
 	)
 	outputs := readOutputs(t)
-	endpoint := []string{outputs.AMQPURL}
+	endpoints := []string{outputs.AMQPURL}
 	queue := declareQueue(t, outputs.AMQPURLs[0], nil)
 
 	var mu sync.Mutex
 	handled := make(map[uint64]int)
-	consumer, stop := startConsumer(t, endpoint, queue, func(_ context.Context, d Delivery) error {
+	consumer, stop := startConsumer(t, endpoints, queue, func(_ context.Context, d Delivery) error {
 		mu.Lock()
 		defer mu.Unlock()
 		handled[binary.BigEndian.Uint64(d.Body)]++
 		return nil
 	}, WithDeduplication(messages), WithConcurrency(4), WithPrefetch(256))
-	p := newTestProducer(t, endpoint, WithPublishTimeout(5*time.Minute))
+	p := newTestProducer(t, endpoints, WithPublishTimeout(5*time.Minute))
 
 	// Each body contains a unique number, so that the test does not rely on the IDs that deduplication uses.
 	finish := publishSteadily(t, p, interval, messages, func(n int) Message {
@@ -179,17 +179,17 @@ func TestNoLeakOverManyReconnects(t *testing.T) {
 		u, err := url.Parse(outputs.AMQPURL)
 		require.NoError(t, err)
 		proxy := startProxy(t, u.Host)
-		endpoint := []string{changeURI(t, outputs.AMQPURL, func(u *url.URL) { u.Host = proxy.address() })}
+		endpoints := []string{changeURI(t, outputs.AMQPURL, func(u *url.URL) { u.Host = proxy.address() })}
 
 		received := make(chan struct{}, 1)
-		_, stop := startConsumer(t, endpoint, queue, func(context.Context, Delivery) error {
+		_, stop := startConsumer(t, endpoints, queue, func(context.Context, Delivery) error {
 			select {
 			case received <- struct{}{}:
 			default:
 			}
 			return nil
 		})
-		p := newTestProducer(t, endpoint)
+		p := newTestProducer(t, endpoints)
 		var goroutines int
 		for i := range reconnects + 1 {
 			if i > 0 {
@@ -222,10 +222,10 @@ func TestMemoryStaysFlat(t *testing.T) {
 	u, err := url.Parse(outputs.AMQPURL)
 	require.NoError(t, err)
 	proxy := startProxy(t, u.Host)
-	endpoint := []string{changeURI(t, outputs.AMQPURL, func(u *url.URL) { u.Host = proxy.address() })}
+	endpoints := []string{changeURI(t, outputs.AMQPURL, func(u *url.URL) { u.Host = proxy.address() })}
 
-	consumer, stop := startConsumer(t, endpoint, queue, discard, WithDeduplication(1000))
-	p := newTestProducer(t, endpoint)
+	consumer, stop := startConsumer(t, endpoints, queue, discard, WithDeduplication(1000))
+	p := newTestProducer(t, endpoints)
 	ctx, cancel := context.WithTimeout(context.Background(), *soakDuration)
 	defer cancel()
 	var publishers sync.WaitGroup
@@ -275,15 +275,15 @@ func heapInUse() uint64 {
 func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	const consumers, outage = 3, 30 * time.Second
 	outputs := readOutputs(t)
-	leader := outputs.AMQPURLs[0]
-	queue := declareQueue(t, leader, map[string]any{
+	leaderURL := outputs.AMQPURLs[0]
+	queue := declareQueue(t, leaderURL, map[string]any{
 		"x-queue-leader-locator": "client-local",
 		// A low limit makes repeated subscriptions drop messages quickly. With the default of 20, the outage
 		// would have to be longer.
 		"x-delivery-limit": 2 * consumers,
 	})
 	bodies := []string{"a", "b", "c", "d", "e"}
-	publishAll(t, leader, queue, bodies...)
+	publishAll(t, leaderURL, queue, bodies...)
 	time.Sleep(3 * time.Second) // give the nodes time to persist the new queue
 
 	dockerEngine := newEngine(t)
@@ -292,7 +292,7 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	}
 	var handled sync.Map
 	for range consumers {
-		startConsumer(t, []string{leader}, queue, func(_ context.Context, d Delivery) error {
+		startConsumer(t, []string{leaderURL}, queue, func(_ context.Context, d Delivery) error {
 			handled.Store(string(d.Body), true)
 			return nil
 		})

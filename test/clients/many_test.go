@@ -39,8 +39,8 @@ type clusterLoad struct {
 
 // cpuSince returns the CPU time that all nodes have used since before. For a node that has restarted in
 // between, it counts the time since the restart.
-func (b clusterLoad) cpuSince(before clusterLoad) (used time.Duration) {
-	for node, cpu := range b.cpu {
+func (load clusterLoad) cpuSince(before clusterLoad) (used time.Duration) {
+	for node, cpu := range load.cpu {
 		if cpu >= before.cpu[node] {
 			cpu -= before.cpu[node]
 		}
@@ -77,7 +77,7 @@ func TestManyClients(t *testing.T) {
 	time.Sleep(*idleDuration / 3) // measure the idle load
 	endBaseline()
 
-	plainConnectTime := connectBare(t, outputs.AMQPURLs[1], names, *manyProducers)
+	plainConnectTime := timePlainConnects(t, outputs.AMQPURLs[1], names, *manyProducers)
 	t.Logf("%d concurrent plain connections to one node all received a confirm within %v", *manyProducers,
 		plainConnectTime)
 
@@ -119,19 +119,20 @@ func TestManyClients(t *testing.T) {
 		return longest
 	}
 	publishFromAll()
-	endIdle := startMeasuring(fmt.Sprintf("%d producers, %d idle consumers, first seconds", len(producers),
+	endIdleMeasurement := startMeasuring(fmt.Sprintf("%d producers, %d idle consumers, first seconds",
+		len(producers),
 		len(consumers)))
 	time.Sleep(*idleDuration) // measure the idle load
-	endIdle()
-	endIdle = startMeasuring("the same, later")
+	endIdleMeasurement()
+	endIdleMeasurement = startMeasuring("the same, later")
 	time.Sleep(*idleDuration) // measure the idle load
-	endIdle()
+	endIdleMeasurement()
 
 	var before []int64
 	for _, p := range producers {
 		before = append(before, p.Stats().Reconnects)
 	}
-	endKill := startMeasuring("while the leaders' node is killed and comes back")
+	endKillMeasurement := startMeasuring("while the leaders' node is killed and comes back")
 	e.kill(outputs.Nodes[0].Container)
 	longest := publishFromAll()
 	e.start(outputs.Nodes[0].Container)
@@ -146,18 +147,18 @@ func TestManyClients(t *testing.T) {
 		eventually(t, func() bool { return onlineReplicas(outputs, name) == len(outputs.Nodes) },
 			"the node did not come back")
 	}
-	endKill()
+	endKillMeasurement()
 	require.LessOrEqual(t, maxReconnects, int64(2))
 	require.LessOrEqual(t, longest, max(2*time.Second, 3*plainConnectTime),
 		"the baseline without an election is %v", plainConnectTime)
-	endIdle = startMeasuring("afterwards")
+	endIdleMeasurement = startMeasuring("afterwards")
 	time.Sleep(*idleDuration) // measure the idle load
-	endIdle()
+	endIdleMeasurement()
 }
 
-// connectBare concurrently opens connections to one node with plain amqp091-go, and publishes one message
-// on each. It returns the time until all messages are confirmed.
-func connectBare(t *testing.T, uri string, queues []string, connections int) time.Duration {
+// timePlainConnects concurrently opens connections to one node with plain amqp091-go, and publishes one
+// message on each. It returns the time until all messages are confirmed.
+func timePlainConnects(t *testing.T, uri string, queues []string, connections int) time.Duration {
 	t.Helper()
 	var group errgroup.Group
 	open := make([]*amqp.Connection, connections)

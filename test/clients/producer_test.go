@@ -35,12 +35,12 @@ func TestFullQueue(t *testing.T) {
 
 	// A message that is being retried is confirmed as soon as the queue has room.
 	nacks := p.Stats().NegativeConfirms
-	c, err := p.PublishAsync(testContext(t, testTimeout), Message{RoutingKey: queue})
+	confirmation, err := p.PublishAsync(testContext(t, testTimeout), Message{RoutingKey: queue})
 	require.NoError(t, err)
 	eventually(t, func() bool { return p.Stats().NegativeConfirms > nacks }, "the message should be nacked")
 	_, err = dialBroker(t, uri).QueuePurge(queue, false)
 	require.NoError(t, err)
-	require.NoError(t, c.Wait(testContext(t, testTimeout)))
+	require.NoError(t, confirmation.Wait(testContext(t, testTimeout)))
 }
 
 func TestUnroutable(t *testing.T) {
@@ -108,11 +108,11 @@ func TestMemoryAlarm(t *testing.T) {
 	require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: queue}))
 
 	dockerEngine := newEngine(t)
-	node := outputs.Nodes[0].Container
-	watermark := dockerEngine.exec(node, "rabbitmqctl", "eval",
+	nodeContainer := outputs.Nodes[0].Container
+	watermark := dockerEngine.exec(nodeContainer, "rabbitmqctl", "eval",
 		"vm_memory_monitor:get_vm_memory_high_watermark().")
 	setWatermark := func(watermark string) {
-		dockerEngine.exec(node, "rabbitmqctl", "eval",
+		dockerEngine.exec(nodeContainer, "rabbitmqctl", "eval",
 			"vm_memory_monitor:set_vm_memory_high_watermark("+watermark+").")
 	}
 	t.Cleanup(func() { setWatermark(watermark) })
@@ -128,11 +128,11 @@ func TestMemoryAlarm(t *testing.T) {
 	require.ErrorIs(t, err, ErrUnconfirmed)
 	require.ErrorIs(t, err, ErrBlocked, "the error should include the reason")
 	require.Equal(t, 1, states.count(Blocked))
-	c, err := p.PublishAsync(testContext(t, testTimeout), Message{RoutingKey: queue})
+	confirmation, err := p.PublishAsync(testContext(t, testTimeout), Message{RoutingKey: queue})
 	require.NoError(t, err)
 
 	setWatermark(watermark)
-	require.NoError(t, c.Wait(testContext(t, testTimeout)))
+	require.NoError(t, confirmation.Wait(testContext(t, testTimeout)))
 	require.Zero(t, p.Stats().Reconnects, "an alarm must not cause a reconnect")
 	// The state was Connected once at the start, and again when the alarm ended.
 	require.Equal(t, 2, states.count(Connected))

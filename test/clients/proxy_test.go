@@ -16,8 +16,8 @@ import (
 type proxy struct {
 	listener net.Listener
 	// target is the address that connections are forwarded to.
-	target string
-	pipes  sync.WaitGroup
+	target     string
+	goroutines sync.WaitGroup
 
 	mu   sync.Mutex
 	open map[net.Conn]struct{} // both ends of every connection
@@ -31,7 +31,7 @@ func startProxy(t testing.TB, target string) *proxy {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	p := &proxy{listener: listener, target: target, open: make(map[net.Conn]struct{})}
-	p.pipes.Go(p.accept)
+	p.goroutines.Go(p.accept)
 	t.Cleanup(p.stop)
 	return p
 }
@@ -59,8 +59,8 @@ func (p *proxy) accept() {
 		p.open[client] = struct{}{}
 		p.open[server] = struct{}{}
 		p.mu.Unlock()
-		p.pipes.Go(func() { p.pipe(client, server) })
-		p.pipes.Go(func() { p.pipe(server, client) })
+		p.goroutines.Go(func() { p.pipe(client, server) })
+		p.goroutines.Go(func() { p.pipe(server, client) })
 	}
 }
 
@@ -107,5 +107,5 @@ func (p *proxy) connections() int {
 func (p *proxy) stop() {
 	_ = p.listener.Close()
 	p.closeConnections()
-	p.pipes.Wait()
+	p.goroutines.Wait()
 }

@@ -79,7 +79,7 @@ func (ca *testCA) issue(name string) (certificate, key []byte) {
 }
 
 // startTLSBroker starts a node that accepts only TLS connections, and returns its container ID and address.
-func startTLSBroker(t *testing.T, e *testEngine, ca *testCA) (name, address string) {
+func startTLSBroker(t *testing.T, e *testEngine, ca *testCA) (containerID, address string) {
 	t.Helper()
 	const configuration = `
 listeners.tcp = none
@@ -97,8 +97,8 @@ loopback_users = none
 	certificate, key := ca.issue("server")
 	ctx := testContext(t, testTimeout)
 	port := network.MustParsePort("5671/tcp")
-	file := func(name string, content []byte) engine.File {
-		return engine.File{Path: "/etc/rabbitmq/" + name, Content: string(content)}
+	file := func(containerID string, content []byte) engine.File {
+		return engine.File{Path: "/etc/rabbitmq/" + containerID, Content: string(content)}
 	}
 	id, err := e.client.RunDetached(ctx,
 		&container.Config{Image: "warren/rabbitmq:4.3", Hostname: "tls", ExposedPorts: network.PortSet{port: {}}},

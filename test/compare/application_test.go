@@ -160,8 +160,9 @@ func messageNumber(body []byte) string {
 	return string(number)
 }
 
-// record notes that a consumer received a message from a queue, and what the consumer did with the message.
-func (a *application) record(queue, outcome string, body []byte, fields map[string]string) {
+// recordDelivery notes that a consumer received a message from a queue, and what the consumer did with the
+// message.
+func (a *application) recordDelivery(queue, outcome string, body []byte, fields map[string]string) {
 	a.mutex.Lock()
 	defer a.mutex.Unlock()
 	number := messageNumber(body)
@@ -295,7 +296,7 @@ func (a *application) checkDelayPending() {
 // holdUnacknowledged receives count messages from a queue, and leaves them unacknowledged until the
 // application disconnects.
 func (a *application) holdUnacknowledged(b broker, queue string, count int) error {
-	channel, disconnect, err := b.channel(a.vhost)
+	channel, disconnect, err := b.openChannel(a.vhost)
 	if err != nil {
 		return err
 	}
@@ -339,10 +340,10 @@ func (a *application) reject(channel *amqp.Channel, queue string, count int) err
 		})
 }
 
-// isRefusedIn reports whether a command's output shows that the command refused to move this application's
-// messages. A line must mention one of the pattern's queues or exchanges, together with the reason that the
-// pattern permits for a refusal.
-func (a *application) isRefusedIn(output string) bool {
+// outputShowsRefusal reports whether a command's output shows that the command refused to move this
+// application's messages. A line must mention one of the pattern's queues or exchanges, together with the
+// reason that the pattern permits for a refusal.
+func (a *application) outputShowsRefusal(output string) bool {
 	if a.refusal == nil {
 		return false
 	}
@@ -361,7 +362,7 @@ func (a *application) isRefusedIn(output string) bool {
 // recordCommandResult records the result of a command that was run for this pattern only. A refusal that
 // the pattern permits does not count as an error.
 func (a *application) recordCommandResult(output string, err error) {
-	if err != nil && a.isRefusedIn(output) {
+	if err != nil && a.outputShowsRefusal(output) {
 		a.refused = true
 		return
 	}

@@ -55,8 +55,8 @@ func (b broker) amqpURL(vhost string) string {
 	return fmt.Sprintf("amqp://%s:%s@%s/%s", applicationUser, applicationPassword, address(b.amqpPort), vhost)
 }
 
-// channel opens a connection as the application's user, and a channel on that connection.
-func (b broker) channel(vhost string) (channel *amqp.Channel, disconnect func(), err error) {
+// openChannel opens a connection as the application's user, and a channel on that connection.
+func (b broker) openChannel(vhost string) (channel *amqp.Channel, disconnect func(), err error) {
 	connection, err := amqp.DialConfig(b.amqpURL(vhost), amqp.Config{Heartbeat: time.Minute})
 	if err != nil {
 		return nil, nil, err
@@ -74,7 +74,7 @@ func (b broker) channel(vhost string) (channel *amqp.Channel, disconnect func(),
 }
 
 func (b broker) withChannel(vhost string, use func(*amqp.Channel) error) error {
-	channel, disconnect, err := b.channel(vhost)
+	channel, disconnect, err := b.openChannel(vhost)
 	if err != nil {
 		return err
 	}

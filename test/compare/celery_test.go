@@ -78,8 +78,8 @@ func TestCelery(t *testing.T) {
 type celery struct {
 	stack            *stack
 	vhost, queueType string
-	// worker is the ID of the worker's container.
-	worker string
+	// workerID is the ID of the worker's container.
+	workerID string
 }
 
 // startCelery starts one application with classic queues and one with quorum queues, and sends their tasks
@@ -111,7 +111,7 @@ func (c *celery) run(t *testing.T, b broker, flag string, args ...string) string
 
 func (c *celery) startWorker(t *testing.T, b broker) {
 	worker := c.run(t, b, "--detach", "worker")
-	c.worker = worker
+	c.workerID = worker
 	livestack.CleanUp(t, func() {
 		if t.Failed() {
 			log, _ := exec.Command("docker", "logs", "--tail", "40", worker).CombinedOutput()
@@ -130,14 +130,14 @@ func (c *celery) startWorker(t *testing.T, b broker) {
 
 // stopIdleWorker stops the worker, and requires that it has not run any task yet.
 func (c *celery) stopIdleWorker(t *testing.T) {
-	docker(t, "stop", c.worker)
+	docker(t, "stop", c.workerID)
 	require.Empty(t, c.completedTasks(t), "the countdown was too short for this machine")
 }
 
 // completedTasks returns the numbers of the tasks that the current worker has completed.
 func (c *celery) completedTasks(t *testing.T) map[string]bool {
 	numbers := map[string]bool{}
-	log := docker(t, "logs", c.worker)
+	log := docker(t, "logs", c.workerID)
 	for _, match := range regexp.MustCompile(`done (\d+)`).FindAllStringSubmatch(log, -1) {
 		numbers[match[1]] = true
 	}

@@ -80,8 +80,9 @@ func digest(body []byte) string {
 	return fmt.Sprintf("%d bytes with the SHA-256 %x", len(body), sha256.Sum256(body))
 }
 
-// format formats a value together with its type. It follows pointers and descends into tables and arrays.
-func format(value any) string {
+// formatWithType formats a value together with its type. It follows pointers and descends into tables and
+// arrays.
+func formatWithType(value any) string {
 	switch value := value.(type) {
 	case time.Time:
 		return value.UTC().String()
@@ -91,17 +92,17 @@ func format(value any) string {
 	v := reflect.ValueOf(value)
 	switch v.Kind() {
 	case reflect.Pointer:
-		return format(v.Elem().Interface())
+		return formatWithType(v.Elem().Interface())
 	case reflect.Map:
 		entries := map[string]string{}
 		for key, entry := range v.Seq2() {
-			entries[fmt.Sprint(key)] = format(entry.Interface())
+			entries[fmt.Sprint(key)] = formatWithType(entry.Interface())
 		}
 		return fmt.Sprint(entries)
 	case reflect.Slice:
 		var entries []string
 		for _, entry := range v.Seq2() {
-			entries = append(entries, format(entry.Interface()))
+			entries = append(entries, formatWithType(entry.Interface()))
 		}
 		return fmt.Sprint(entries)
 	default:
@@ -118,7 +119,7 @@ func addStruct(fields map[string]string, properties any) {
 	}
 	for field, value := range v.Fields() {
 		if field.IsExported() && !value.IsZero() {
-			fields[field.Name] = format(value.Interface())
+			fields[field.Name] = formatWithType(value.Interface())
 		}
 	}
 }
@@ -126,7 +127,7 @@ func addStruct(fields map[string]string, properties any) {
 // addMap adds the entries of a map to fields, with a prefix in front of each key.
 func addMap[Map ~map[Key]any, Key comparable](fields map[string]string, prefix string, entries Map) {
 	for key, value := range entries {
-		fields[fmt.Sprint(prefix, " ", key)] = format(value)
+		fields[fmt.Sprint(prefix, " ", key)] = formatWithType(value)
 	}
 }
 
@@ -135,8 +136,8 @@ func addMap[Map ~map[Key]any, Key comparable](fields map[string]string, prefix s
 // directReplyQueue is the pseudo-queue of RabbitMQ's direct reply-to feature.
 const directReplyQueue = "amq.rabbitmq.reply-to"
 
-// describe returns the fields of an AMQP 0-9-1 message, except for its body.
-func describe(message amqp.Delivery) map[string]string {
+// messageFields returns the fields of an AMQP 0-9-1 message, except for its body.
+func messageFields(message amqp.Delivery) map[string]string {
 	// A direct reply-to address is different for each channel, so only its prefix is compared. The arrival of
 	// the reply shows whether the address still works.
 	withoutChannel := func(address string) string {
@@ -195,7 +196,7 @@ func (a *application) send(channel *amqp.Channel, numbers []int, replyTo string)
 
 // publishAndAwaitReplies publishes requests, and stays connected to record the direct replies.
 func publishAndAwaitReplies(a *application, b broker, numbers []int) error {
-	channel, disconnect, err := b.channel(a.vhost)
+	channel, disconnect, err := b.openChannel(a.vhost)
 	if err != nil {
 		return err
 	}
@@ -206,7 +207,7 @@ func publishAndAwaitReplies(a *application, b broker, numbers []int) error {
 	}
 	go func() {
 		for message := range replies {
-			a.record(directReplyQueue, accepted, message.Body, describe(message))
+			a.recordDelivery(directReplyQueue, accepted, message.Body, messageFields(message))
 		}
 	}()
 	return a.send(channel, numbers, directReplyQueue)
@@ -230,7 +231,7 @@ func (a *application) handler(
 		} else {
 			a.recordStep("acknowledge", message.Ack(false))
 		}
-		a.record(queue, outcome, message.Body, describe(message))
+		a.recordDelivery(queue, outcome, message.Body, messageFields(message))
 	}
 }
 
@@ -249,7 +250,7 @@ func inBackground(ctx context.Context, work func(context.Context)) (stop func())
 }
 
 func consumeAMQP091(a *application, b broker, queue string, consumerBehavior behavior) (func(), error) {
-	channel, disconnect, err := b.channel(a.vhost)
+	channel, disconnect, err := b.openChannel(a.vhost)
 	if err != nil {
 		return nil, err
 	}
@@ -272,7 +273,7 @@ func consumeAMQP091(a *application, b broker, queue string, consumerBehavior beh
 
 // consumeByPolling is a consumeFunc that fetches messages with basic.get.
 func consumeByPolling(a *application, b broker, queue string, consumerBehavior behavior) (func(), error) {
-	channel, disconnect, err := b.channel(a.vhost)
+	channel, disconnect, err := b.openChannel(a.vhost)
 	if err != nil {
 		return nil, err
 	}
@@ -332,7 +333,7 @@ func consumeWithPika(a *application, b broker, queue string, _ behavior) (func()
 			var fields map[string]string
 			err := json.Unmarshal(lines.Bytes(), &fields)
 			if a.recordStep("pika", err) {
-				a.record(queue, accepted, []byte(fields["body"]), fields)
+				a.recordDelivery(queue, accepted, []byte(fields["body"]), fields)
 			}
 		}
 		err = command.Wait()
@@ -417,7 +418,7 @@ func consumeAMQP10(a *application, b broker, queue string, _ behavior) (func(), 
 			addMap(fields, "application property", message.ApplicationProperties)
 			addMap(fields, "footer", message.Footer)
 			a.recordStep("accept", receiver.AcceptMessage(a.ctx, message))
-			a.record(queue, accepted, message.GetData(), fields)
+			a.recordDelivery(queue, accepted, message.GetData(), fields)
 		}
 	}), nil
 }
@@ -500,7 +501,7 @@ func consumeStream(a *application, b broker, queue string, _ behavior) (func(), 
 		addStruct(fields, m.Properties)
 		addMap(fields, "header", m.Annotations)
 		addMap(fields, "application property", m.ApplicationProperties)
-		a.record(queue, accepted, m.GetData(), fields)
+		a.recordDelivery(queue, accepted, m.GetData(), fields)
 	}, streamclient.NewConsumerOptions().SetOffset(streamclient.OffsetSpecification{}.First()))
 	if err != nil {
 		return nil, errors.Join(err, environment.Close())

@@ -59,36 +59,36 @@ func testMigration(t *testing.T, s *stack, series string) {
 }
 
 // migrate moves all applications to the stack, consumers first.
-func migrate(t *testing.T, old oldCluster, r applicationGroup) {
+func migrate(t *testing.T, old oldCluster, apps applicationGroup) {
 	s := old.stack
-	startPollers(t, old, r)
-	fillDestinations(t, old, r)
+	startPollers(t, old, apps)
+	fillDestinations(t, old, apps)
 	// Start the applications that the two calls above have not started.
-	r.where(func(a *application) bool { return !a.polls && a.published == 0 }).start(old.broker)
+	apps.where(func(a *application) bool { return !a.polls && a.published == 0 }).start(old.broker)
 	// Disconnect the clients that hold unacknowledged messages, so that the retry delay of those messages
 	// begins.
-	r.where(func(a *application) bool { return a.usesDelayedRetry }).each((*application).disconnect)
+	apps.where(func(a *application) bool { return a.usesDelayedRetry }).each((*application).disconnect)
 
-	r.each((*application).checkDelayPending)
+	apps.each((*application).checkDelayPending)
 	output, err := old.migrate(t, "start")
 	if err != nil {
 		// The command refused to start because it cannot preserve the messaging patterns of some applications.
 		// These applications stay on the old cluster, and must still find all their messages there. The migration
 		// then starts with --accept-changes.
-		r.each(func(a *application) {
+		apps.each(func(a *application) {
 			a.refused = a.refusal != nil && a.refusal.beforeMigration && a.refusal.explanation.MatchString(output)
 			if a.refused {
 				a.startConsumers(old.broker)
 				a.finish(old.broker)
 			}
 		})
-		r = r.where(func(a *application) bool { return !a.refused })
+		apps = apps.where(func(a *application) bool { return !a.refused })
 		_, err = old.migrate(t, "start", "--accept-changes")
 		require.NoError(t, err)
 	}
-	awaitFirstMessages(t, old, r)
+	awaitFirstMessages(t, old, apps)
 
-	r.each(func(a *application) {
+	apps.each(func(a *application) {
 		if a.polls {
 			// A consumer that still polls the old cluster must keep receiving that cluster's messages.
 			a.publishBatch(old.broker)
@@ -107,23 +107,23 @@ func migrate(t *testing.T, old oldCluster, r applicationGroup) {
 		// Keep waiting after a refusal because of a full destination queue, since a consumer is emptying that
 		// queue.
 		return a.checkReceived(a.published) != nil &&
-			(a.secondBatchTiming == intoDestination || !a.isRefusedIn(output))
+			(a.secondBatchTiming == intoDestination || !a.outputShowsRefusal(output))
 	}
 	assert.NoError(t, wait.WhileProgressing(t.Context(), s.idleTimeout(), 10*time.Second, "the messages",
 		func(context.Context) error {
-			if len(r.where(isWaiting)) == 0 {
+			if len(apps.where(isWaiting)) == 0 {
 				return nil
 			}
 			output, err = old.migrate(t, "start")
 			if err != nil {
 				return wait.Abort(err)
 			}
-			count := len(r.where(isWaiting))
+			count := len(apps.where(isWaiting))
 			return wait.AtStage(count, fmt.Errorf("%d applications are waiting", count))
 		}))
 
 	// An application whose messages have not all reached the stack must still find them in the old cluster.
-	r.each(func(a *application) {
+	apps.each(func(a *application) {
 		if a.checkReceived(a.published) == nil {
 			a.finish(s.broker)
 			return
@@ -132,23 +132,23 @@ func migrate(t *testing.T, old oldCluster, r applicationGroup) {
 			a.recordStep("migrate", errors.New("not all messages reached the stack"))
 			a.idleTimeout = 5 * time.Second // The full timeout has already passed once.
 		}
-		a.refused = a.isRefusedIn(output)
+		a.refused = a.outputShowsRefusal(output)
 		a.disconnectConsumers()
 		a.startConsumers(old.broker)
 		a.finish(old.broker)
 	})
 	finishArgs := []string{"finish"}
-	for _, a := range r.where((*application).isStream) {
+	for _, a := range apps.where((*application).isStream) {
 		finishArgs = append(finishArgs, "--leave", a.subject)
 	}
 	assert.NoError(t, old.migrateEventually(t, finishArgs...))
 }
 
 // abort moves the producers to the stack, and then aborts the migration.
-func abort(t *testing.T, old oldCluster, r applicationGroup) {
+func abort(t *testing.T, old oldCluster, apps applicationGroup) {
 	s := old.stack
-	fillDestinations(t, old, r)
-	r.where(func(a *application) bool { return a.published == 0 }).each(func(a *application) {
+	fillDestinations(t, old, apps)
+	apps.where(func(a *application) bool { return a.published == 0 }).each(func(a *application) {
 		a.declare(old.broker)
 		// Messages that are published with a protocol other than AMQP 0-9-1 would prevent the migration from
 		// starting, so they are published only in the stack.
@@ -161,9 +161,9 @@ func abort(t *testing.T, old oldCluster, r applicationGroup) {
 	})
 	_, err := old.migrate(t, "start", "--accept-changes")
 	require.NoError(t, err)
-	awaitFirstMessages(t, old, r)
+	awaitFirstMessages(t, old, apps)
 	publishesEarly := func(a *application) bool { return a.secondBatchTiming == beforeCommand }
-	r.where(publishesEarly).each(func(a *application) {
+	apps.where(publishesEarly).each(func(a *application) {
 		if a.queues[a.subject]["x-expires"] != nil {
 			a.declare(s.broker) // Such applications redeclare their queue whenever they publish.
 		}
@@ -183,7 +183,7 @@ func abort(t *testing.T, old oldCluster, r applicationGroup) {
 				if err == nil {
 					return nil
 				}
-				refused := r.where(func(a *application) bool { return !a.refused && a.isRefusedIn(output) })
+				refused := apps.where(func(a *application) bool { return !a.refused && a.outputShowsRefusal(output) })
 				refused.each(func(a *application) {
 					a.refused = true
 					a.startConsumers(old.broker)
@@ -201,9 +201,9 @@ func abort(t *testing.T, old oldCluster, r applicationGroup) {
 				if len(refused.where((*application).isStream)) > 0 || strings.Contains(output, "could not be checked") {
 					args = []string{"abort", "--accept-changes"}
 				}
-				return wait.AtStage(len(r.where(func(a *application) bool { return a.refused })), err)
+				return wait.AtStage(len(apps.where(func(a *application) bool { return a.refused })), err)
 			}))
-	r.each(func(a *application) {
+	apps.each(func(a *application) {
 		a.startConsumers(old.broker)
 		a.finish(old.broker)
 	})
@@ -212,16 +212,16 @@ func abort(t *testing.T, old oldCluster, r applicationGroup) {
 // fillDestinations starts the applications whose queues have a length limit. It starts them on both
 // clusters, so that those queues are full in both. This simulates producers that moved to the stack too
 // early.
-func fillDestinations(t *testing.T, old oldCluster, r applicationGroup) {
-	full := r.where(func(a *application) bool { return a.secondBatchTiming == intoDestination })
+func fillDestinations(t *testing.T, old oldCluster, apps applicationGroup) {
+	full := apps.where(func(a *application) bool { return a.secondBatchTiming == intoDestination })
 	old.stack.addVHost(t, full[0].vhost)
 	full.start(old.broker)
 	full.start(old.stack.broker)
 }
 
 // startPollers starts the consumers that use basic.get, and waits until RabbitMQ's statistics show them.
-func startPollers(t *testing.T, old oldCluster, r applicationGroup) {
-	for _, a := range r.where(func(a *application) bool { return a.polls }) {
+func startPollers(t *testing.T, old oldCluster, apps applicationGroup) {
+	for _, a := range apps.where(func(a *application) bool { return a.polls }) {
 		a.declare(old.broker)
 		a.startConsumers(old.broker)
 		require.NoError(t, wait.Within(t.Context(), a.idleTimeout, time.Second, "statistics about polling",
@@ -245,6 +245,6 @@ func startPollers(t *testing.T, old oldCluster, r applicationGroup) {
 
 // awaitFirstMessages waits until the messages of the first application, which uses the simplest messaging
 // pattern, have arrived in the stack.
-func awaitFirstMessages(t *testing.T, old oldCluster, r applicationGroup) {
-	require.NoError(t, r[0].awaitLength(old.stack.broker, r[0].subject, r[0].published))
+func awaitFirstMessages(t *testing.T, old oldCluster, apps applicationGroup) {
+	require.NoError(t, apps[0].awaitLength(old.stack.broker, apps[0].subject, apps[0].published))
 }

@@ -395,7 +395,7 @@ func deadLettering(exchangeType string, hasRoutingKey bool, queueType string) *p
 	title := exchangeType + " DLX"
 	if hasRoutingKey {
 		name = "keyed-" + exchangeType
-		title = title + " with a routing key"
+		title += " with a routing key"
 	}
 	p := newPattern(name, title, queueType)
 	// The first binding that newPattern creates is that of the dead-letter queue.

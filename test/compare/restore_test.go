@@ -131,10 +131,10 @@ func restoreQueues(t *testing.T, s *stack, r applicationGroup) {
 	}
 
 	// First fill the queues that have a length limit, and try to restore into them while they are full.
-	full := r.where(func(a *application) bool { return a.secondBatchTiming == intoDestination })
-	full.each(func(a *application) { a.publishBatch(s.broker) })
-	output, err := restore(full)
-	full.each(func(a *application) {
+	withFullQueue := r.where(func(a *application) bool { return a.secondBatchTiming == intoDestination })
+	withFullQueue.each(func(a *application) { a.publishBatch(s.broker) })
+	output, err := restore(withFullQueue)
+	withFullQueue.each(func(a *application) {
 		a.recordCommandResult(output, err)
 		a.startConsumers(s.broker)
 		a.awaitDeliveries(a.batchSize)

@@ -295,7 +295,7 @@ func publish(t *testing.T, c *cluster.Cluster, queue string) {
 }
 
 // publishMany publishes messages of size bytes to a queue, and waits for their confirms.
-func publishMany(t *testing.T, c *cluster.Cluster, queue string, messages, size int) {
+func publishMany(t *testing.T, c *cluster.Cluster, queue string, count, size int) {
 	t.Helper()
 	producer, err := clients.NewProducer(c.Outputs().AMQPURLs)
 	require.NoError(t, err)
@@ -303,7 +303,7 @@ func publishMany(t *testing.T, c *cluster.Cluster, queue string, messages, size 
 	defer cancel()
 	body := bytes.Repeat([]byte("x"), size)
 	var confirmations []*clients.Confirmation
-	for range messages {
+	for range count {
 		confirmation, err := producer.PublishAsync(ctx, clients.Message{RoutingKey: queue, Body: body})
 		require.NoError(t, err)
 		confirmations = append(confirmations, confirmation)

@@ -283,8 +283,8 @@ func testDowngradeWithoutLabels(t *testing.T, s *sharedStack) {
 // testLeadersAfterRestart checks that the last node of a rolling restart also leads its share of the
 // queues.
 func testLeadersAfterRestart(t *testing.T, s *sharedStack) {
-	const queues = 9
-	for i := range queues {
+	const queueCount = 9
+	for i := range queueCount {
 		declareQuorumQueue(t, s.c, fmt.Sprint("led-", i), 3)
 	}
 	underTraffic(t, s.c, "leaders after a restart", maxRestartGap, func() {
@@ -301,9 +301,9 @@ func testLeadersAfterRestart(t *testing.T, s *sharedStack) {
 	t.Log("queues that each node leads:", leaders)
 	for _, n := range s.c.Nodes() {
 		// A node may lead one queue fewer than an even share.
-		assert.GreaterOrEqual(t, leaders[n.NodeName], queues/len(s.c.Nodes())-1, n.Name)
+		assert.GreaterOrEqual(t, leaders[n.NodeName], queueCount/len(s.c.Nodes())-1, n.Name)
 	}
-	for i := range queues {
+	for i := range queueCount {
 		require.NoError(t, traffic.Queue{Name: fmt.Sprint("led-", i)}.Delete(t.Context(), s.c))
 	}
 }

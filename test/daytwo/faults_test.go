@@ -95,10 +95,10 @@ func underFaults(t *testing.T, c *cluster.Cluster, seed uint64, deploy func()) {
 		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: publishRate, Size: 256},
 	}}
 	// Plan 90 seconds of overlapping faults that impair at most one node at a time.
-	plan, err := scenario.Overlapping(t.Context(), rig.ClusterRig, 1, 90*time.Second, seed)
+	faultScenario, err := scenario.Overlapping(t.Context(), rig.ClusterRig, 1, 90*time.Second, seed)
 	require.NoError(t, err)
-	t.Log(plan.Description)
-	plan.Plan.Find = findFaultWithHealRetry
+	t.Log(faultScenario.Description)
+	faultScenario.Plan.Find = findFaultWithHealRetry
 	runner := scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()}
 	// Start the deployment when the scenario enters the phase in which the faults are injected.
 	runner.Progress = func(p scenario.Progress) {
@@ -106,14 +106,14 @@ func underFaults(t *testing.T, c *cluster.Cluster, seed uint64, deploy func()) {
 			rig.deployment.Go(deploy)
 		}
 	}
-	stopEvents := watchStops(t, c)
-	result, h := runner.Run(t.Context(), plan)
+	finishWatching := watchStops(t, c)
+	result, h := runner.Run(t.Context(), faultScenario)
 	for _, injected := range result.Injected {
 		t.Log(injected)
 	}
 	t.Logf("%d confirmed, %d lost", result.Verdict.Acknowledged, result.Verdict.Lost.Count)
 	assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
-	assert.Empty(t, unsafeStops(stopEvents(), h))
+	assert.Empty(t, unsafeStops(finishWatching(), h))
 }
 
 // deployingRig extends scenario.ClusterRig, which runs fault scenarios on a stack, with a deployment that

@@ -93,12 +93,13 @@ func underTraffic(t *testing.T, c *cluster.Cluster, name string, maxGap time.Dur
 	declareQuorumQueue(t, c, queue, 3)
 	// This second queue accumulates messages, and is only consumed after the traffic has stopped.
 	declareQuorumQueue(t, c, queue+"-stored", 3)
-	minServing := watchServing(t.Context(), c)
+	stopAndGetMinServing := watchServing(t.Context(), c)
 	result, usualGap := recordTraffic(t, c, name, traffic.Config{
 		Queue: queue, Paths: traffic.Paths(c.Outputs()), Rate: publishRate, Size: 256,
 		Stored: traffic.Stored{Queue: queue + "-stored", Endpoints: c.Outputs().AMQPURLs},
 	}, do)
-	assert.GreaterOrEqual(t, minServing(), len(c.Nodes())-1, "minimum number of nodes that accepted clients")
+	assert.GreaterOrEqual(t, stopAndGetMinServing(), len(c.Nodes())-1,
+		"minimum number of nodes that accepted clients")
 	assertNoViolations(t, result, maxGap+checker.Slack(usualGap))
 }
 
@@ -281,9 +282,9 @@ func memberCounter(c *cluster.Cluster, queue string) func(context.Context) (int,
 }
 
 // stopNode stops the container of the node with the given index, as `docker stop` does.
-func stopNode(t *testing.T, c *cluster.Cluster, node int) {
+func stopNode(t *testing.T, c *cluster.Cluster, nodeIndex int) {
 	t.Helper()
-	require.NoError(t, c.Stop(t.Context(), c.Nodes()[node].Container, time.Minute))
+	require.NoError(t, c.Stop(t.Context(), c.Nodes()[nodeIndex].Container, time.Minute))
 }
 
 // removeNode forcibly removes a node's container and its volume.

@@ -18,8 +18,8 @@ import (
 
 // The tests in this file repeatedly kill Pulumi in the middle of a deployment.
 const (
-	// totalKills is the minimum number of kills for each kind of deployment.
-	totalKills = 10
+	// minKills is the minimum number of kills for each kind of deployment.
+	minKills = 10
 	// killsPerRound is the number of consecutive kills after which a deployment is allowed to finish.
 	killsPerRound = 5
 	// seedVariable is the environment variable that sets the random seed.
@@ -69,7 +69,7 @@ func TestKilledRollingRestarts(t *testing.T) {
 		// A rolling restart replaces seven resources: three nodes, their join jobs, and the trial node that
 		// validates the settings first.
 		usualDuration := requireUpReplaces(t, s, 7)
-		for killed, round := 0, 1; killed < totalKills; round++ {
+		for killed, round := 0, 1; killed < minKills; round++ {
 			s.Configure(map[string]any{"warren:heartbeatSeconds": 20 + round})
 			killed += killDeployments(t, s, random, usualDuration)
 			requireHealthy(t, c)
@@ -99,7 +99,7 @@ func TestKilledScaleIns(t *testing.T) {
 	// The queue asks for four replicas, so it has one on every node, whether there are three nodes or four.
 	declareQuorumQueue(t, c, "asks-for-four", 4)
 	underTraffic(t, c, "killed scale-ins", maxScaleGap, func() {
-		for killed := 0; killed < totalKills; {
+		for killed := 0; killed < minKills; {
 			s.Configure(map[string]any{"warren:nodes": 4})
 			start := time.Now()
 			s.MustUp()

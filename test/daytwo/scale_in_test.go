@@ -51,7 +51,7 @@ func testEmptyClassicQueue(t *testing.T, s *livestack.Stack, c *cluster.Cluster)
 		assertNoViolations(t, result, maxRestartGap+checker.Slack(usualGap))
 	}
 	assert.Equal(t, started, startTimes(t, c), "no node was restarted")
-	requireFiveInOutputs(t, s)
+	requireFiveNodesInOutputs(t, s)
 	servers, err := c.Servers(t.Context())
 	require.NoError(t, err)
 	assert.Contains(t, serverNames(servers), "rabbit5")
@@ -77,15 +77,15 @@ func testLateClassicQueue(t *testing.T, s *livestack.Stack, c *cluster.Cluster) 
 	require.ErrorContains(t, err, "rabbit@rabbit5 cannot leave the cluster")
 	assert.ErrorContains(t, err, queue.Name)
 	assert.True(t, c.Serves(t.Context(), c.Nodes()[4]), "the node is back in service")
-	requireFiveInOutputs(t, s)
+	requireFiveNodesInOutputs(t, s)
 	s.Configure(map[string]any{"warren:nodes": 5})
 	s.MustUp()
 	requireHealthy(t, c)
 	require.NoError(t, queue.Delete(t.Context(), c))
 }
 
-// requireFiveInOutputs requires that the stack outputs still list five nodes after a refused scale-in.
-func requireFiveInOutputs(t *testing.T, s *livestack.Stack) {
+// requireFiveNodesInOutputs requires that the stack outputs still list five nodes after a refused scale-in.
+func requireFiveNodesInOutputs(t *testing.T, s *livestack.Stack) {
 	t.Helper()
 	outputs, err := s.Pulumi.Outputs(t.Context())
 	require.NoError(t, err)

@@ -40,9 +40,9 @@ func Nodes(health ...string) []container.Summary {
 // handle connects to the Fake whose Start method was called last, because Start sets DOCKER_HOST.
 func Open(t *testing.T, config topology.Config) *cluster.Cluster {
 	t.Helper()
-	description, err := stackconfig.New(Stack, config)
+	stack, err := stackconfig.New(Stack, config)
 	require.NoError(t, err)
-	c, err := cluster.Open(description.Outputs(topology.Secrets{}))
+	c, err := cluster.Open(stack.Outputs(topology.Secrets{}))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return c

@@ -25,7 +25,7 @@ type readme struct {
 	// These fields contain the section's code blocks, in order: the installation and first deployment, the
 	// alternative `warren init` for three hosts, the Python publisher, and the commands that inject a fault
 	// and delete the stack.
-	start, initOnHosts, publisher, breakAndDelete string
+	installAndDeploy, initOnHosts, publisher, breakAndDelete string
 }
 
 func readReadme(t *testing.T) readme {
@@ -76,7 +76,7 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 	u := newUser(t, lab)
 	readme := readReadme(t)
 
-	output := u.runCodeBlock(readme.start)
+	output := u.runCodeBlock(readme.installAndDeploy)
 	assert.Contains(t, output, "Pulling "+topology.OfficialImage)
 	assert.Contains(t, output, confirmationPrompt)
 	assert.Contains(t, output, "Nothing is wrong")
@@ -96,16 +96,17 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 	u.checkPullErrors(registry)
 
 	t.Log("an upgrade to an image that has not been pulled shows its warning before the confirmation prompt")
-	const next = "rabbitmq:4.3.7-management"
-	registry.push(t, buildImage(t, "next", buildImage(t, "rabbitmq", topology.DefaultImage)), "private/"+next)
-	u.setConfig("warren:image", registry.address+"/private/"+next)
+	const nextImage = "rabbitmq:4.3.7-management"
+	registry.push(t, buildImage(t, "next", buildImage(t, "rabbitmq", topology.DefaultImage)),
+		"private/"+nextImage)
+	u.setConfig("warren:image", registry.proxyAddress+"/private/"+nextImage)
 	u.logIn(registry)
 	// Answer "no" to the confirmation prompt. The error is ignored, because Pulumi's exit status then depends
 	// on its version.
 	output, _ = u.try("warren up", "no")
-	before, _, prompted := strings.Cut(output, confirmationPrompt)
+	beforePrompt, _, prompted := strings.Cut(output, confirmationPrompt)
 	assert.True(t, prompted, output)
-	assert.Contains(t, before, "An upgrade can only be undone by restoring a backup")
+	assert.Contains(t, beforePrompt, "An upgrade can only be undone by restoring a backup")
 	assert.NotContains(t, output, registryPassword)
 	u.setConfig("warren:image", topology.OfficialImage)
 
@@ -126,10 +127,10 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 // checkPullErrors checks that `warren preview` explains each way in which pulling an image can fail.
 func (u *user) checkPullErrors(r registry) {
 	for image, reason := range map[string]string{
-		r.address + "/library/rabbitmq:4.3.66": "has no such tag",
-		r.address + "/private/rabbitmq:4.3.6":  "requires a login",
-		r.address + "/limited/rabbitmq:4.3.6":  "the rate limit of " + r.address + " is exceeded",
-		"127.0.0.1:1/rabbitmq:4.3.6":           "the engine cannot reach 127.0.0.1:1",
+		r.proxyAddress + "/library/rabbitmq:4.3.66": "has no such tag",
+		r.proxyAddress + "/private/rabbitmq:4.3.6":  "requires a login",
+		r.proxyAddress + "/limited/rabbitmq:4.3.6":  "the rate limit of " + r.proxyAddress + " is exceeded",
+		"127.0.0.1:1/rabbitmq:4.3.6":                "the engine cannot reach 127.0.0.1:1",
 	} {
 		u.setConfig("warren:image", image)
 		assert.Contains(u.t, u.mustFail("warren preview"), reason)
@@ -140,7 +141,7 @@ func (u *user) checkPullErrors(r registry) {
 func (u *user) logIn(r registry) {
 	login := base64.StdEncoding.EncodeToString([]byte(registryUser + ":" + registryPassword))
 	u.run(fmt.Sprintf(`mkdir -p ~/.docker && echo '{"auths": {%q: {"auth": %q}}}' >~/.docker/config.json`,
-		r.address, login))
+		r.proxyAddress, login))
 }
 
 func TestFirstRunOnThreeHosts(t *testing.T) {
@@ -150,7 +151,7 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 	readme := readReadme(t)
 	// Split the first code block around its `warren init` line, which is replaced by the variant for three
 	// hosts.
-	install, deploy, found := strings.Cut(readme.start, "warren init prod")
+	install, deploy, found := strings.Cut(readme.installAndDeploy, "warren init prod")
 	require.True(t, found)
 	_, deploy, _ = strings.Cut(deploy, "\n")
 	// Build pairs for strings.NewReplacer, which replace the README's example addresses with those of the
@@ -191,12 +192,12 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 
 	t.Log("a deployment works while a host that is not reached over SSH is powered off")
 	// In the stack file, replace the SSH address of host h3 with the address of its engine's socket.
-	u.run(fmt.Sprintf("sed -i 's|%s|%s|' Pulumi.prod.yaml", lab.Hosts[2].SSH, u.allowEngine(lab.Hosts[2])))
+	u.run(fmt.Sprintf("sed -i 's|%s|%s|' Pulumi.prod.yaml", lab.Hosts[2].SSH, u.grantEngineAccess(lab.Hosts[2])))
 	u.run("warren up")
 	require.NoError(t, lab.PowerOff(t.Context(), lab.Hosts[2]))
 	assert.Contains(t, u.run(`eval "$(warren env)"; pulumi up`), "host h3 does not answer")
 	require.NoError(t, lab.PowerOn(t.Context(), lab.Hosts[2]))
-	u.allowEngine(lab.Hosts[2])
+	u.grantEngineAccess(lab.Hosts[2])
 	u.run("until warren status; do sleep 1; done")
 
 	u.setConfig("warren:protect", "false")

@@ -38,9 +38,9 @@ const (
 // requires a login for repositories under private/, and responds with a rate-limit error for repositories
 // under limited/.
 type registry struct {
-	// address is the address of the proxy, which the lab's engines pull from. local is the address of the
+	// proxyAddress is the address of the proxy, which the lab's engines pull from. local is the address of the
 	// registry itself, which this machine's engine pushes to.
-	address, local string
+	proxyAddress, localAddress string
 }
 
 // startRegistry starts a registry that contains the default images of `warren init`.
@@ -49,11 +49,12 @@ func startRegistry(t *testing.T, lab *hosts.Lab) registry {
 	// The registry can listen on any free port. It borrows the one that FreePorts reserves for HAProxy's
 	// statistics.
 	r := registry{
-		address: lab.RegistryAddress().String(), local: fmt.Sprint("127.0.0.1:", livestack.FreePorts(t).Stats),
+		proxyAddress: lab.RegistryAddress().String(),
+		localAddress: fmt.Sprint("127.0.0.1:", livestack.FreePorts(t).Stats),
 	}
 	dir := t.TempDir()
 	config := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %q}}\nhttp: {addr: %q}\n",
-		dir, r.local)
+		dir, r.localAddress)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "config.yml"), []byte(config), 0o600))
 	server := exec.CommandContext(t.Context(), "docker-registry", "serve", filepath.Join(dir, "config.yml"))
 	require.NoError(t, server.Start(), "install the package docker-registry")
@@ -62,14 +63,14 @@ func startRegistry(t *testing.T, lab *hosts.Lab) registry {
 	t.Cleanup(func() { _ = server.Wait() })
 	require.NoError(t, wait.Within(t.Context(), time.Minute, 100*time.Millisecond, "the registry",
 		func(ctx context.Context) error {
-			conn, err := new(net.Dialer).DialContext(ctx, "tcp", r.local)
+			conn, err := new(net.Dialer).DialContext(ctx, "tcp", r.localAddress)
 			if err != nil {
 				return err
 			}
 			return conn.Close()
 		}))
 
-	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", r.address)
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", r.proxyAddress)
 	require.NoError(t, err)
 	proxy := &httptest.Server{
 		Listener: listener, Config: &http.Server{Handler: r.proxy(), ReadHeaderTimeout: time.Minute},
@@ -83,7 +84,7 @@ func startRegistry(t *testing.T, lab *hosts.Lab) registry {
 }
 
 func (r registry) proxy() http.Handler {
-	backend := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: r.local})
+	backend := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: r.localAddress})
 	refuse := func(w http.ResponseWriter, status int, code string) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("WWW-Authenticate", `Basic realm="test"`)
@@ -106,7 +107,7 @@ func (r registry) proxy() http.Handler {
 // push pushes an image from this machine's engine to the registry under the given name.
 func (r registry) push(t *testing.T, image, name string) {
 	t.Helper()
-	tag := r.local + "/" + name
+	tag := r.localAddress + "/" + name
 	docker(t, "tag", image, tag)
 	docker(t, "push", tag)
 	docker(t, "rmi", tag)

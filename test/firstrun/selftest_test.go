@@ -58,16 +58,16 @@ func TestSelfTest(t *testing.T) {
 	})
 	require.NoError(t, err)
 
-	broken := map[string][]topology.Feature{
+	wantFailuresByInternal := map[string][]topology.Feature{
 		neededForMessages: {topology.FeatureMessages, topology.FeatureBackup},
 	}
 	// Skip these three images with -short, because TestImagesWithBrokenInternals breaks the same functions.
 	if !testing.Short() {
-		broken[neededForDeployments] = []topology.Feature{topology.FeatureDeployment}
-		broken[neededForRestores] = []topology.Feature{topology.FeatureBackup}
-		broken[neededForElections] = []topology.Feature{topology.FeaturePromptElection}
+		wantFailuresByInternal[neededForDeployments] = []topology.Feature{topology.FeatureDeployment}
+		wantFailuresByInternal[neededForRestores] = []topology.Feature{topology.FeatureBackup}
+		wantFailuresByInternal[neededForElections] = []topology.Feature{topology.FeaturePromptElection}
 	}
-	for name, want := range broken {
+	for name, want := range wantFailuresByInternal {
 		image := buildImage(t, "broken", topology.DefaultImage, "RENAME="+name)
 		assert.Equal(t, want, failedFeatures(image, "4.3"), name)
 	}

@@ -111,14 +111,14 @@ func newUser(t *testing.T, lab *hosts.Lab) *user {
 
 	u.env = []string{
 		"PATH=" + bin + ":/usr/bin:/bin:/usr/sbin", "HOME=" + home, "SHELL=/bin/bash", "TERM=xterm",
-		"DOCKER_HOST=" + u.allowEngine(u.host), "PULUMI_SKIP_UPDATE_CHECK=true",
+		"DOCKER_HOST=" + u.grantEngineAccess(u.host), "PULUMI_SKIP_UPDATE_CHECK=true",
 		"PULUMI_HOME=" + filepath.Join(home, ".pulumi"),
 	}
 	return u
 }
 
-// allowEngine gives the user access to the socket of a host's engine, and returns the engine's address.
-func (u *user) allowEngine(host hosts.Host) string {
+// grantEngineAccess gives the user access to the socket of a host's engine, and returns the engine's address.
+func (u *user) grantEngineAccess(host hosts.Host) string {
 	socket := strings.TrimPrefix(host.Engine, "unix://")
 	require.NoError(u.t, os.Chown(socket, 0, nobody))
 	for dir := filepath.Dir(socket); dir != "/run"; dir = filepath.Dir(dir) {

@@ -101,7 +101,7 @@ func requireStreams(t *testing.T, outputs topology.Outputs) {
 // publishConfirmed publishes a message to the test's quorum queue through an endpoint, and waits for the
 // confirm.
 func publishConfirmed(ctx context.Context, url string) error {
-	return publishConfirmedTo(ctx, url, queue, "quorum")
+	return publishConfirmedTo(ctx, url, replicatedQueue, "quorum")
 }
 
 // publishConfirmedTo is like publishConfirmed for any queue or stream.
@@ -238,8 +238,8 @@ func TestAHostIsReplacedInTwoAttempts(t *testing.T) {
 	assert.Empty(t, leftovers(t, hosts[2:3], s.Cluster))
 }
 
-// queue is the name of a quorum queue that has a replica on every host.
-const queue = "over-all-hosts"
+// replicatedQueue is the name of a quorum queue that has a replica on every host.
+const replicatedQueue = "over-all-hosts"
 
 // assertHostForgotten asserts that neither the cluster nor Pulumi's state refers to a host, and that all
 // queues have their replicas.

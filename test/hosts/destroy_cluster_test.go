@@ -19,11 +19,11 @@ import (
 // TestDestroyWithoutAHost destroys a stack while one of its hosts is powered off. It then cleans up that
 // host with the commands that `warren down` printed.
 func TestDestroyWithoutAHost(t *testing.T) {
-	l, hosts := newLab(t, "destroy", 3)
-	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil})
+	l, stackHosts := newLab(t, "destroy", 3)
+	s := livestack.New(t, map[string]any{"warren:hosts": stackHosts, "warren:ports": nil})
 	s.MustUp()
-	poweredOffHosts := hosts[1:2]
-	others := []topology.Host{hosts[0], hosts[2]}
+	poweredOffHosts := stackHosts[1:2]
+	others := []topology.Host{stackHosts[0], stackHosts[2]}
 	require.NotEmpty(t, leftovers(t, poweredOffHosts, s.Cluster))
 	require.NoError(t, l.PowerOff(t.Context(), l.Hosts[1]))
 

@@ -124,13 +124,13 @@ func requireMetrics(t *testing.T, config *tls.Config, host string, plainPort, tl
 
 // publishAndGet publishes a message through one endpoint, waits for the confirm, and gets a message through
 // another endpoint.
-func publishAndGet(ctx context.Context, config *tls.Config, from, to string) error {
+func publishAndGet(ctx context.Context, config *tls.Config, publishURL, getURL string) error {
 	dial := func(url string) (*amqp.Connection, error) {
 		return amqp.DialConfig(url,
 			amqp.Config{TLSClientConfig: config.Clone(), Dial: amqp.DefaultDial(responseTimeout)})
 	}
 
-	producer, err := dial(from)
+	producer, err := dial(publishURL)
 	if err != nil {
 		return err
 	}
@@ -139,14 +139,15 @@ func publishAndGet(ctx context.Context, config *tls.Config, from, to string) err
 	if err != nil {
 		return err
 	}
-	_, err = channel.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+	_, err = channel.QueueDeclare(replicatedQueue, true, false, false, false,
+		amqp.Table{"x-queue-type": "quorum"})
 	if err != nil {
 		return err
 	}
 	if err := channel.Confirm(false); err != nil {
 		return err
 	}
-	deferred, err := channel.PublishWithDeferredConfirmWithContext(ctx, "", queue, true, false,
+	deferred, err := channel.PublishWithDeferredConfirmWithContext(ctx, "", replicatedQueue, true, false,
 		amqp.Publishing{})
 	if err != nil {
 		return err
@@ -161,7 +162,7 @@ func publishAndGet(ctx context.Context, config *tls.Config, from, to string) err
 		return errors.New("the message was rejected")
 	}
 
-	consumer, err := dial(to)
+	consumer, err := dial(getURL)
 	if err != nil {
 		return err
 	}
@@ -170,7 +171,7 @@ func publishAndGet(ctx context.Context, config *tls.Config, from, to string) err
 	if err != nil {
 		return err
 	}
-	_, received, err := channel.Get(queue, true)
+	_, received, err := channel.Get(replicatedQueue, true)
 	if err != nil {
 		return err
 	}

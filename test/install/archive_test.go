@@ -35,8 +35,8 @@ func writeKey(t *testing.T, name string) *age.X25519Identity {
 func (u *user) checkBackups() {
 	archiveDir := u.t.TempDir()
 	archive := filepath.Join(archiveDir, "archive")
-	key := filepath.Join(archiveDir, "key")
-	movedKey := filepath.Join(archiveDir, "moved")
+	keyFile := filepath.Join(archiveDir, "key")
+	movedKeyFile := filepath.Join(archiveDir, "moved")
 	rabbitmqctl := func(args ...string) string {
 		return u.run(append([]string{"docker", "exec", "-u", "rabbitmq", "-e", "HOME=/var/lib/rabbitmq",
 			"warren-" + u.stack + "-rabbit2", "rabbitmqctl"}, args...)...)
@@ -50,16 +50,16 @@ func (u *user) checkBackups() {
 			string(content), rabbitmqctl("eval", "rabbit_runtime_parameters:value_global('warren_task.backup')."),
 		}
 	}
-	assert.Contains(u.t, u.run("warren", "backup", archive, "--key", key), "Created the key")
+	assert.Contains(u.t, u.run("warren", "backup", archive, "--key", keyFile), "Created the key")
 	// Move the private key away. The stack remembers the public key, so later backups must work without the
 	// file.
-	require.NoError(u.t, os.Rename(key, movedKey))
+	require.NoError(u.t, os.Rename(keyFile, movedKeyFile))
 	// The stored public key, which starts with "age1", must not appear in the exported definitions.
 	assert.NotContains(u.t, u.run("warren", "export"), "age1")
 	before := backupState()
-	otherKey := filepath.Join(archiveDir, "other")
-	writeKey(u.t, otherKey)
-	u.mustFail("add --change-key", "warren", "backup", archive, "--key", otherKey)
+	otherKeyFile := filepath.Join(archiveDir, "other")
+	writeKey(u.t, otherKeyFile)
+	u.mustFail("add --change-key", "warren", "backup", archive, "--key", otherKeyFile)
 
 	// onAllReplicas calls a function of Erlang's ra module for every replica of the queue "orders".
 	onAllReplicas := func(function string) {
@@ -68,7 +68,7 @@ func (u *user) checkBackups() {
 	}
 	// With all replicas of "orders" stopped, a backup must fail before it stops any node.
 	onAllReplicas("stop_server")
-	output, err := u.try("warren", "backup", archive, "--key", key)
+	output, err := u.try("warren", "backup", archive, "--key", keyFile)
 	assert.Error(u.t, err)
 	assert.Contains(u.t, output, `cannot be saved: "orders" in /`)
 	assert.NotContains(u.t, output, "Stopping")
@@ -77,10 +77,10 @@ func (u *user) checkBackups() {
 
 	// With --partial, the backup succeeds and names the omitted queue. It must not create a new key file, and
 	// it must update the record of the last backup, which is element 1 of backupState.
-	assert.Contains(u.t, u.run("warren", "backup", archive, "--key", key, "--partial"), `"orders" in /`)
-	assert.NoFileExists(u.t, key)
+	assert.Contains(u.t, u.run("warren", "backup", archive, "--key", keyFile, "--partial"), `"orders" in /`)
+	assert.NoFileExists(u.t, keyFile)
 	assert.NotEqual(u.t, before[1], backupState()[1])
-	output, err = u.try("warren", "backup", "--check", archive, "--key", movedKey)
+	output, err = u.try("warren", "backup", "--check", archive, "--key", movedKeyFile)
 	assert.Error(u.t, err)
 	assert.Contains(u.t, output, "is intact, and signed")
 	assert.Contains(u.t, output, `partial backup, without the messages of "orders"`)
@@ -129,8 +129,8 @@ func TestForgedArchivesChangeNothing(t *testing.T) {
 	u.dir = filepath.Join(outside, "a", "b")
 	require.NoError(t, os.MkdirAll(u.dir, 0o700))
 	archive := filepath.Join(archiveDir, "archive")
-	key := filepath.Join(archiveDir, "key")
-	recipient := writeKey(t, key).Recipient()
+	keyFile := filepath.Join(archiveDir, "key")
+	recipient := writeKey(t, keyFile).Recipient()
 	header := backup.Header{
 		Format: 1, ID: "forged", Stack: u.stack, RabbitMQ: "4.3.6", Image: "warren/rabbitmq:4.3.99",
 		ImageID: "sha256:" + strings.Repeat("0", 64), Nodes: []string{"rabbit1"},
@@ -148,7 +148,7 @@ func TestForgedArchivesChangeNothing(t *testing.T) {
 		}
 		files[planted[0]] = planted[1]
 		forgeArchive(t, archive, recipient, header, files)
-		u.mustFail(want, "warren", "restore", archive, "--key", key)
+		u.mustFail(want, "warren", "restore", archive, "--key", keyFile)
 	}
 	for _, directory := range []string{u.dir, filepath.Join(u.home, ".warren")} {
 		entries, _ := os.ReadDir(directory) // The directory may not exist.
@@ -158,6 +158,7 @@ func TestForgedArchivesChangeNothing(t *testing.T) {
 
 	// The image that the archive names does not exist on the engine. Warren must not pull it, even if --image
 	// names it too.
-	u.mustFail("It was not pulled", "warren", "backup", "--check", archive, "--key", key)
-	u.mustFail("never pulls it", "warren", "backup", "--check", archive, "--key", key, "--image", header.Image)
+	u.mustFail("It was not pulled", "warren", "backup", "--check", archive, "--key", keyFile)
+	u.mustFail("never pulls it", "warren", "backup", "--check", archive, "--key", keyFile, "--image",
+		header.Image)
 }

@@ -441,9 +441,9 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		s.run(s.archiveCommand("backup", "killed")...)
 	})
 	s.step("a cluster with data is left alone", func() {
-		nodes := s.containers()
+		nodes := s.containerIDs()
 		s.mustFail("has data", s.archiveCommand("restore", "first", "--lost")...)
-		assert.Equal(s.t, nodes, s.containers())
+		assert.Equal(s.t, nodes, s.containerIDs())
 	})
 	s.destroyEverything()
 	s.step("damaged or unsuitable archives are rejected", func() {
@@ -788,7 +788,7 @@ func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 	}
 	t.Logf("longest pauses: backup %v, rolling restart %v, ratio of the medians %.2f; %d lost", pauses[0],
 		pauses[1],
-		median(pauses[0])/median(pauses[1]), missing)
+		medianSeconds(pauses[0])/medianSeconds(pauses[1]), missing)
 
 	// Store 2 GB: 20,000 messages of 100 kB each.
 	s.withChannel(0, func(channel *amqp.Channel) {
@@ -835,9 +835,10 @@ func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 		}))
 	}
 	t.Logf("2 GB: saved %v, with the node back %v, restart %v, tar | zstd %v", saves, backups, restarts, tars)
-	allowed := 1.5*median(tars) + median(restarts)
-	t.Logf("ratios to 1.5 times tar plus a restart: saved %.2f, with the node back %.2f", median(saves)/allowed,
-		median(backups)/allowed)
+	baselineSeconds := 1.5*medianSeconds(tars) + medianSeconds(restarts)
+	t.Logf("ratios to 1.5 times tar plus a restart: saved %.2f, with the node back %.2f",
+		medianSeconds(saves)/baselineSeconds,
+		medianSeconds(backups)/baselineSeconds)
 	t.Log(s.run(s.archiveCommand("backup", "large", "--check")...))
 	s.destroyEverything()
 	start := time.Now()
@@ -845,6 +846,6 @@ func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 	t.Logf("the restore took %.0f s", time.Since(start).Seconds())
 }
 
-func median(all []time.Duration) float64 {
+func medianSeconds(all []time.Duration) float64 {
 	return slices.Sorted(slices.Values(all))[len(all)/2].Seconds()
 }

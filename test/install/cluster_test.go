@@ -38,7 +38,7 @@ func TestProjectCreatedByInit(t *testing.T) {
 	u.publish("orders")
 	assert.Contains(t, u.run("warren", "status"), "Nothing is wrong")
 	u.run("pulumi", "up", "--yes", "--skip-preview", "--expect-no-changes")
-	nodes := u.containers()
+	containerIDs := u.containerIDs()
 
 	t.Log("delayed jobs arrive as they do with stock RabbitMQ")
 	u.checkDelayedJobs()
@@ -107,12 +107,12 @@ func TestProjectCreatedByInit(t *testing.T) {
 	u.run("warren", "pulumi", "config", "set", "warren:protect", "false")
 	newer := livestack.BuildRelease(t, t.TempDir(), "-ldflags=-X warren/internal/release.Version=99.0.0")
 	u.run(newer, "up")
-	assert.Equal(t, nodes, u.containers())
+	assert.Equal(t, containerIDs, u.containerIDs())
 	for _, command := range [][]string{{"warren", "up"}, {"warren", "down"}, {"pulumi", "preview"}} {
 		u.mustFail("deployed by Warren 99.0.0, but this is version "+release.Version, command...)
 	}
 	u.run(newer, "down")
-	assert.Empty(t, u.containers())
+	assert.Empty(t, u.containerIDs())
 }
 
 func TestYAMLProgram(t *testing.T) {
@@ -138,7 +138,7 @@ func TestYAMLProgram(t *testing.T) {
 	assert.Contains(t, u.run("warren", "status"), "Nothing is wrong")
 	u.run("pulumi", "preview", "--expect-no-changes")
 	u.run("pulumi", "destroy", "--yes", "--skip-preview")
-	assert.Empty(t, u.containers())
+	assert.Empty(t, u.containerIDs())
 }
 
 // user simulates someone who has installed a release of Warren, and runs commands on their behalf. The
@@ -236,8 +236,8 @@ channel.basic_publish("", sys.argv[1], "hello", mandatory=True)`
 	u.withEnv("URL="+url).run("/usr/bin/python3", "-c", program, queue)
 }
 
-// containers returns the IDs of the cluster's containers.
-func (u *user) containers() (ids []string) {
+// containerIDs returns the IDs of the cluster's containers.
+func (u *user) containerIDs() (ids []string) {
 	u.t.Helper()
 	all, err := u.docker.Containers(u.t.Context(), engine.OfStack(u.clusterName))
 	require.NoError(u.t, err)

@@ -135,7 +135,7 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 			}
 		})
 	}
-	due := time.Now().Add(ttl)
+	allExpiredAt := time.Now().Add(ttl)
 	release := s.holdUnacknowledged(1, "delayed", 10)
 	// "all" is the file name of the archive, here and below.
 	s.run(s.archiveCommand("backup", "all", "--yes")...)
@@ -160,7 +160,7 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 		assert.Equal(s.t, 5, s.readyCount("limited"))
 		assert.Equal(s.t, 20, s.readyCount("tomorrow"))
 	})
-	time.Sleep(time.Until(due)) // Wait until the messages have expired.
+	time.Sleep(time.Until(allExpiredAt)) // Wait until the messages have expired.
 	s.step("single queues", func() {
 		s.rabbitmqctl("delete_queue", "work")
 		s.rabbitmqctl("delete_queue", "delayed")

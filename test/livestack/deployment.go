@@ -154,8 +154,8 @@ func mirrorRepository(dir string) error {
 	}
 	for _, entry := range entries {
 		name := entry.Name()
-		stackFile, _ := filepath.Match("Pulumi.*.yaml", name)
-		if stackFile || strings.HasPrefix(name, ".") || name == "examples" {
+		isStackFile, _ := filepath.Match("Pulumi.*.yaml", name)
+		if isStackFile || strings.HasPrefix(name, ".") || name == "examples" {
 			continue
 		}
 		if err := os.Symlink(filepath.Join(root, name), filepath.Join(dir, name)); err != nil {

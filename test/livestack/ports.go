@@ -14,11 +14,11 @@ import (
 	"warren/topology"
 )
 
-// reserved keeps a UDP socket open on each port that freeRange has returned, until the process exits. The
+// lockSockets keeps a UDP socket open on each port that freeRange has returned, until the process exits. The
 // stacks use only the TCP ports, and the UDP socket with the same number acts as a lock across processes.
 // The function reserve rejects a port whose UDP socket is taken, so the tests of another package cannot
 // choose that port even while no container is listening on it.
-var reserved sync.Map
+var lockSockets sync.Map
 
 // freeRange reserves n consecutive free ports below the kernel's ephemeral range, and returns the first.
 func freeRange(ctx context.Context, n int) (int, error) {
@@ -63,7 +63,7 @@ func reserve(ctx context.Context, first, n int) bool {
 	free := len(sockets) == 2*n
 	for _, socket := range sockets {
 		if free {
-			reserved.Store(socket, true)
+			lockSockets.Store(socket, true)
 		} else {
 			socket.Close()
 		}

@@ -29,7 +29,7 @@ const destroyTimeout = 5 * time.Minute
 
 // WithSharedStack deploys a stack, and calls use with the path of a file that contains the stack outputs.
 // It always removes the stack afterwards.
-func WithSharedStack(ctx context.Context, use func(outputs string) error) (err error) {
+func WithSharedStack(ctx context.Context, use func(outputsFile string) error) (err error) {
 	dir, err := os.MkdirTemp("", "warren-")
 	if err != nil {
 		return err
@@ -51,11 +51,11 @@ func WithSharedStack(ctx context.Context, use func(outputs string) error) (err e
 	if err != nil {
 		return err
 	}
-	outputs := filepath.Join(dir, "outputs.json")
-	if err := os.WriteFile(outputs, text, 0o600); err != nil {
+	outputsFile := filepath.Join(dir, "outputs.json")
+	if err := os.WriteFile(outputsFile, text, 0o600); err != nil {
 		return err
 	}
-	return use(outputs)
+	return use(outputsFile)
 }
 
 // tearDown destroys the stack, and then removes any remaining Docker objects by force.

@@ -98,7 +98,7 @@ func (s *Stack) Rename(name string) {
 
 func newStack(t *testing.T, d *Deployment) *Stack {
 	s := &Stack{Deployment: d, t: t}
-	CleanUp(t, s.remove)
+	CleanUp(t, s.removeDockerObjects)
 	return s
 }
 
@@ -124,7 +124,8 @@ func (s *Stack) Up(ctx context.Context) (auto.UpResult, error) {
 // Pulumi a signal, as Ctrl-C does.
 func (s *Stack) InterruptedUp(nodes int, signal os.Signal) {
 	s.t.Helper()
-	up, output := s.start(s.Command(s.t.Context(), "pulumi", "up", "--yes", "--skip-preview", "--stack", s.Name))
+	up, output := s.startDeployment(s.Command(s.t.Context(), "pulumi", "up", "--yes", "--skip-preview",
+		"--stack", s.Name))
 	filter := s.filter()
 	filter.Add("label", topology.RoleLabel(topology.RoleNode))
 	nodesExist := func(ctx context.Context) error {
@@ -185,7 +186,7 @@ func (s *Stack) AfterReconcileStarts(after time.Duration) <-chan time.Time {
 func (s *Stack) upAndKillOn(trigger <-chan time.Time) (killed bool) {
 	s.t.Helper()
 	start := time.Now()
-	up, output := s.start(s.Warren("up"))
+	up, output := s.startDeployment(s.Warren("up"))
 	exited := make(chan error, 1)
 	go func() { exited <- up.Wait() }()
 	select {
@@ -298,10 +299,10 @@ var buildWarren = sync.OnceValue(func() error {
 	return build(context.Background(), "bin/warren", "./cmd/warren")
 })
 
-// start starts up, a command that deploys the stack, in its own process group. It returns the command and a
-// buffer that collects its output. Child processes survive when the command is killed, so the whole group
-// is killed when the test ends.
-func (s *Stack) start(up *exec.Cmd) (*exec.Cmd, *bytes.Buffer) {
+// startDeployment starts up, a command that deploys the stack, in its own process group. It returns the
+// command and a buffer that collects its output. Child processes survive when the command is killed, so the
+// whole group is killed when the test ends.
+func (s *Stack) startDeployment(up *exec.Cmd) (*exec.Cmd, *bytes.Buffer) {
 	s.t.Helper()
 	up.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	var output bytes.Buffer
@@ -318,7 +319,7 @@ func (s *Stack) MustUp() topology.Outputs {
 	s.t.Helper()
 	result, err := s.Up(s.t.Context())
 	require.NoError(s.t, err)
-	return s.decode(result.Outputs)
+	return s.decodeOutputs(result.Outputs)
 }
 
 // UpExpectingNoChanges runs a deployment that must not change anything, and returns its output.
@@ -335,10 +336,10 @@ func (s *Stack) Outputs() topology.Outputs {
 	s.t.Helper()
 	outputs, err := s.Pulumi.Outputs(s.t.Context())
 	require.NoError(s.t, err)
-	return s.decode(outputs)
+	return s.decodeOutputs(outputs)
 }
 
-func (s *Stack) decode(values auto.OutputMap) topology.Outputs {
+func (s *Stack) decodeOutputs(values auto.OutputMap) topology.Outputs {
 	s.t.Helper()
 	text, err := outputsJSON(values)
 	require.NoError(s.t, err)
@@ -376,9 +377,9 @@ func (s *Stack) AssertNothingLeft() {
 	assert.Empty(s.t, networks, "networks")
 }
 
-// remove removes all of the stack's Docker objects by force. If the test has failed, it first prints the
-// containers' logs.
-func (s *Stack) remove() {
+// removeDockerObjects removes all of the stack's Docker objects by force. If the test has failed, it first
+// prints the containers' logs.
+func (s *Stack) removeDockerObjects() {
 	ctx, cancel := context.WithTimeout(context.Background(), removeTimeout)
 	defer cancel()
 	if s.t.Failed() {

@@ -94,9 +94,9 @@ func WaitHealthy(t *testing.T, c *cluster.Cluster) {
 
 // WaitHealthyWithin is like [WaitHealthy] with a custom timeout. The timeout does not limit the total wait:
 // the test fails only if the cluster's problems stay the same for that long.
-func WaitHealthyWithin(t *testing.T, c *cluster.Cluster, stall time.Duration) {
+func WaitHealthyWithin(t *testing.T, c *cluster.Cluster, stallTimeout time.Duration) {
 	t.Helper()
-	require.NoError(t, doctor.WaitRecovered(t.Context(), c, stall))
+	require.NoError(t, doctor.WaitRecovered(t.Context(), c, stallTimeout))
 }
 
 // Diagnoses returns the problems that `warren doctor` currently finds.

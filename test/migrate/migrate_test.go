@@ -158,13 +158,13 @@ func (p clusterPair) declare(queue rabbitmq.QueueName, node int) {
 // startTraffic fills deadLetterQueue with 1,000 messages, and backlogQueue with the given number. It starts
 // a producer and a consumer for each of the old cluster's three other queues, and waits until they are
 // active.
-func (p clusterPair) startTraffic(messages int) *workload {
+func (p clusterPair) startTraffic(backlogSize int) *workload {
 	apps := newWorkload(p.t, p.old)
 	p.declare(classicQueue, 0)
 	p.declare(deadLetterQueue, 1)
 	p.declare(backlogQueue, 1)
 	apps.fill(deadLetterQueue, 1000)
-	apps.fill(backlogQueue, messages)
+	apps.fill(backlogQueue, backlogSize)
 	apps.startClients(mirroredQueue, amqp.Table{"x-queue-mode": "lazy"})
 	apps.startClients(classicQueue, nil)
 	apps.startClients(quorumQueue, amqp.Table{topology.QueueTypeArgument: topology.QuorumQueue})

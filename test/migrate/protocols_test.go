@@ -29,8 +29,8 @@ import (
 // ledger records, for one protocol, the messages that the broker acknowledged and the messages that were
 // received.
 type ledger struct {
-	mutex          sync.Mutex
-	sent, received map[string]bool
+	mutex                  sync.Mutex
+	acknowledged, received map[string]bool
 }
 
 // record records an event for a message. The event "sent" means that the broker acknowledged the message,
@@ -40,7 +40,7 @@ func (l *ledger) record(event, id string) {
 	defer l.mutex.Unlock()
 	switch event {
 	case "sent":
-		l.sent[id] = true
+		l.acknowledged[id] = true
 	case "got":
 		l.received[id] = true
 	default:
@@ -53,12 +53,12 @@ func (l *ledger) record(event, id string) {
 func (l *ledger) count() (sent, missing int) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	for id := range l.sent {
+	for id := range l.acknowledged {
 		if !l.received[id] {
 			missing++
 		}
 	}
-	return len(l.sent), missing
+	return len(l.acknowledged), missing
 }
 
 // TestProtocolsSurviveANode kills each node in turn while third-party clients work through the load
@@ -87,7 +87,7 @@ func TestProtocolsSurviveANode(t *testing.T) {
 		if protocol == topology.StreamProtocol {
 			start = startStreamClient
 		}
-		ledgers[protocol] = &ledger{sent: map[string]bool{}, received: map[string]bool{}}
+		ledgers[protocol] = &ledger{acknowledged: map[string]bool{}, received: map[string]bool{}}
 		stops = append(stops, start(t, out, protocol, ports[protocol], ledgers[protocol]))
 	}
 	// awaitTraffic waits until each protocol has sent 50 more messages, and its consumer is at most 25

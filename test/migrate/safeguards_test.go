@@ -203,7 +203,7 @@ func testDiskAlarm(p clusterPair) {
 		_, err := c.Run(context.Background(), c.Nodes()[0].Container, "rabbitmqctl", "set_disk_free_limit", limit)
 		require.NoError(p.t, err)
 	}
-	awaitAlarms := func(c *cluster.Cluster, expected bool) {
+	awaitAlarms := func(c *cluster.Cluster, wantRaised bool) {
 		require.NoError(p.t, wait.Within(context.Background(), livetest.RecoveryTimeout, time.Second, "the alarm",
 			func(ctx context.Context) error {
 				var nodes []rabbitmq.Node
@@ -212,8 +212,8 @@ func testDiskAlarm(p clusterPair) {
 					return err
 				}
 				raised := slices.ContainsFunc(nodes, func(n rabbitmq.Node) bool { return n.DiskAlarm })
-				if raised != expected {
-					return fmt.Errorf("the disk alarm is %t, want %t", raised, expected)
+				if raised != wantRaised {
+					return fmt.Errorf("the disk alarm is %t, want %t", raised, wantRaised)
 				}
 				return nil
 			}))

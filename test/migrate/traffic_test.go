@@ -190,7 +190,7 @@ func (w *workload) fill(queue rabbitmq.QueueName, messages int) {
 // verify stops the producers, and starts consumers for the queues in stored, which have had no consumers so
 // far. It waits until all messages have arrived, or until none has arrived for the given timeout, and then
 // checks the recorded history.
-func (w *workload) verify(stall time.Duration, stored ...rabbitmq.QueueName) checker.Result {
+func (w *workload) verify(stallTimeout time.Duration, stored ...rabbitmq.QueueName) checker.Result {
 	for _, stop := range w.stopProducers {
 		stop()
 	}
@@ -199,7 +199,8 @@ func (w *workload) verify(stall time.Duration, stored ...rabbitmq.QueueName) che
 		w.consume(queue, func(*amqp.Channel) error { return nil })
 	}
 	// The error is ignored, because the checker reports which messages are missing.
-	_ = wait.WhileProgressing(w.t.Context(), min(stall, livetest.RecoveryTimeout), time.Second, "the messages",
+	_ = wait.WhileProgressing(w.t.Context(), min(stallTimeout, livetest.RecoveryTimeout), time.Second,
+		"the messages",
 		func(context.Context) error {
 			if missing := w.recorder.Missing(); missing > 0 {
 				return wait.AtStage(missing, errors.New("some messages are missing"))

@@ -71,12 +71,12 @@ func (w *world) callCluster(a plan.Action, n *node, main *cluster) error {
 	case plan.ForgetNode:
 		return w.forget(main, n)
 	case plan.EnableFeatureFlags:
-		for m := range main.members {
-			if !m.up() {
+		for member := range main.members {
+			if !member.up() {
 				return errUnavailable
 			}
 		}
-		main.flagsSeries = w.oldestRunning(main)
+		main.flagsSeries = w.oldestRunningSeries(main)
 		return nil
 	}
 	if q == nil {
@@ -120,7 +120,7 @@ func (w *world) drain(n *node) {
 	cl := n.volume.cluster
 	if cl.leader == n && cl.hasMajorityAfterStop(nil) {
 		cl.leader = nil
-		w.electMetadata(cl)
+		w.electMetadataLeader(cl)
 	}
 	for _, q := range cl.queues {
 		if q.leader != n || !q.hasLeader() {
@@ -159,7 +159,7 @@ func (w *world) launch(n *node, mayBootstrap bool, want stackConfig) error {
 	if !n.hasData() {
 		// While faults are injected, leave peer discovery to the boot method, so that other events can happen
 		// first.
-		if mayBootstrap && !w.faultFree {
+		if mayBootstrap && !w.faultsStopped {
 			c.vmRunning, c.booting = true, true
 			c.pendingDiscovery = &want
 			return nil
@@ -194,7 +194,7 @@ func (c *container) failStart(err error) error {
 func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) error {
 	main := w.mainCluster()
 	// While faults are injected, a seed fails to find the running cluster in one of twelve cases.
-	if main != nil && mayBootstrap && !w.faultFree && w.pick("missed", 12) == 11 {
+	if main != nil && mayBootstrap && !w.faultsStopped && w.pick("missed", 12) == 11 {
 		main = nil
 	} else if main == nil && mayBootstrap {
 		for _, peer := range want.nodes {
@@ -226,7 +226,7 @@ func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) erro
 	n.volume.hasData = true
 	n.volume.cluster = main
 	n.volume.series = n.container.series
-	main.members[n] = n.container.want.typeOf(n)
+	main.members[n] = n.container.createdWith.typeOf(n)
 	for _, q := range main.queues {
 		if r := q.replicaOn(n); q.replicated() && r != nil && !q.halfDeleted {
 			w.violatef(plan.RuleMajority, "%s starts without data while it is still a voter in %s", n.name, q.id.Name)
@@ -239,7 +239,7 @@ func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) erro
 func (w *world) boot(n *node) {
 	if c := n.container; c.pendingDiscovery != nil {
 		// While faults are injected, peer discovery is postponed to a later step in two of eight cases.
-		if !w.faultFree && w.pick("discovers", 8) > 5 {
+		if !w.faultsStopped && w.pick("discovers", 8) > 5 {
 			return
 		}
 		w.changes++
@@ -251,14 +251,14 @@ func (w *world) boot(n *node) {
 		}
 	}
 	cl := n.volume.cluster
-	launched := 0
+	launchedMembers := 0
 	for m := range cl.members {
 		if m.container != nil && (m.container.appRunning || m.container.booting) && !m.isolated &&
 			m.volume.cluster == cl {
-			launched++
+			launchedMembers++
 		}
 	}
-	if n.isolated || !isMajority(launched, len(cl.members)) {
+	if n.isolated || !isMajority(launchedMembers, len(cl.members)) {
 		return
 	}
 	w.changes++

@@ -14,9 +14,9 @@ const (
 	scheduleSteps = 160
 	// quiesceSteps is the maximum number of steps that quiesce waits for the cluster to become idle.
 	quiesceSteps = 60
-	// settlingSteps is the maximum number of steps that a deployment may take in the fault-free phase after
+	// maxSettlingSteps is the maximum number of steps that a deployment may take in the fault-free phase after
 	// the schedule.
-	settlingSteps = 800
+	maxSettlingSteps = 800
 )
 
 // step performs one randomly chosen event. The first eight of the twelve choices only advance a control
@@ -67,13 +67,13 @@ func (w *simulation) advanceAnyLoop() {
 // randomly be postponed.
 func (w *simulation) replicate() {
 	for _, c := range w.clusters {
-		w.electMetadata(c)
+		w.electMetadataLeader(c)
 		for _, q := range c.queues {
 			if !q.replicated() {
 				continue
 			}
 			if !q.hasLeader() {
-				if len(q.candidates()) > 0 && (w.faultFree || w.pick("elect", 4) < 3) {
+				if len(q.candidates()) > 0 && (w.faultsStopped || w.pick("elect", 4) < 3) {
 					w.elect(q)
 				} else if q.leader != nil && !q.replicaOn(q.leader).online(q) {
 					w.changes++
@@ -85,7 +85,7 @@ func (w *simulation) replicate() {
 				if !r.online(q) || q.caughtUp(r) && r.voter {
 					continue
 				}
-				if w.faultFree || w.pick("lag", 3) < 2 {
+				if w.faultsStopped || w.pick("lag", 3) < 2 {
 					w.changes++
 					q.sync(r)
 					r.voter = true
@@ -307,13 +307,13 @@ func (w *simulation) loseData(n *node) bool {
 		return false
 	}
 	if cl := n.volume.cluster; cl != nil && n.volume.hasData {
-		kept := 0
+		membersWithData := 0
 		for m := range cl.members {
 			if m != n && m.hasData() && m.volume.cluster == cl {
-				kept++
+				membersWithData++
 			}
 		}
-		if cl.has(n) && !isMajority(kept, len(cl.members)) {
+		if cl.has(n) && !isMajority(membersWithData, len(cl.members)) {
 			return false
 		}
 		for _, q := range cl.queues {

@@ -16,7 +16,7 @@ func (w *simulation) checkAction(a plan.Action, l *loop) {
 	switch a.Verb {
 	case plan.StopNode, plan.StopApp, plan.RestartNode:
 		if !d.DeadlinePassed && !d.Destroy && n.up() && main != nil && n.volume.cluster == main {
-			w.checkPause(a.Verb, n, main)
+			w.checkTemporaryStop(a.Verb, n, main)
 		}
 	case plan.BootstrapCluster:
 		for _, other := range w.nodes {
@@ -33,19 +33,19 @@ func (w *simulation) checkAction(a plan.Action, l *loop) {
 			w.violatef(plan.RuleOnlyCopy, "%s is reset although it has queues or peers", n.name)
 		}
 	case plan.RemoveReplica:
-		w.checkRemoval(main, a, n, l)
+		w.checkReplicaRemoval(main, a, n, l)
 	case plan.ForgetNode:
 		w.checkForget(main, n, l)
 	case plan.RecordLostReplicas:
-		w.checkRecord(main, a, n, l)
+		w.checkLostReplicasRecord(main, a, n, l)
 	case plan.DeleteNode:
 		w.checkDeletion(n, l.want)
 	}
 }
 
-// checkPause checks that a temporary stop of a node does not endanger the majority of any queue or of the
-// metadata store.
-func (w *simulation) checkPause(verb plan.Verb, n *node, main *cluster) {
+// checkTemporaryStop checks that a temporary stop of a node does not endanger the majority of any queue or
+// of the metadata store.
+func (w *simulation) checkTemporaryStop(verb plan.Verb, n *node, main *cluster) {
 	for _, q := range main.queues {
 		if !q.replicated() || q.halfDeleted {
 			continue
@@ -127,9 +127,9 @@ func (w *simulation) checkStartedTogether(actions []plan.Action, want stackConfi
 	}
 }
 
-// checkRemoval checks that removing a replica leaves its queue with a majority and with enough caught-up
-// replicas, and that a lost replica is recorded before it is removed.
-func (w *simulation) checkRemoval(main *cluster, a plan.Action, n *node, l *loop) {
+// checkReplicaRemoval checks that removing a replica leaves its queue with a majority and with enough
+// caught-up replicas, and that a lost replica is recorded before it is removed.
+func (w *simulation) checkReplicaRemoval(main *cluster, a plan.Action, n *node, l *loop) {
 	if main == nil {
 		return
 	}
@@ -158,16 +158,16 @@ func (w *simulation) checkRemoval(main *cluster, a plan.Action, n *node, l *loop
 		w.violatef(plan.RuleMajority, "removing the replica of %s on %s leaves %d of %d voters", q.id.Name, n.name,
 			remaining, voters)
 	}
-	kept := 0
+	availableOnStayingNodes := 0
 	for _, other := range available {
 		if other != r && l.want.has(other.node) {
-			kept++
+			availableOnStayingNodes++
 		}
 	}
-	if slices.Contains(available, r) && kept < min(q.wantedReplicas(), len(l.want.nodes)) {
+	if slices.Contains(available, r) && availableOnStayingNodes < min(q.wantedReplicas(), len(l.want.nodes)) {
 		w.violatef(plan.RuleReplicas, "removing the replica of %s on %s leaves only %d caught-up replicas",
 			q.id.Name, n.name,
-			kept)
+			availableOnStayingNodes)
 	}
 	if l.want.has(n) && lost && !slices.Contains(main.lostReplicas[n.name], q.id) {
 		w.violatef(plan.RuleRecordLost, "%s lost its replica of %s, but that is not recorded", n.name, q.id.Name)
@@ -199,9 +199,9 @@ func (w *simulation) checkForget(main *cluster, n *node, l *loop) {
 	}
 }
 
-// checkRecord checks an update of Warren's record of the replicas that a node has lost. A replica may be
-// cleared from that record only after it has been restored.
-func (w *simulation) checkRecord(main *cluster, a plan.Action, n *node, l *loop) {
+// checkLostReplicasRecord checks an update of Warren's record of the replicas that a node has lost. A
+// replica may be cleared from that record only after it has been restored.
+func (w *simulation) checkLostReplicasRecord(main *cluster, a plan.Action, n *node, l *loop) {
 	if main == nil || !l.want.has(n) {
 		return
 	}

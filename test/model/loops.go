@@ -104,7 +104,7 @@ func (w *simulation) advance(l *loop) {
 	}
 	w.logf("%s: %s%s", l.name, a, errSuffix(err))
 	if err != nil {
-		l.pending = w.remaining(a, l.pending)
+		l.pending = w.remainingAfterFailure(a, l.pending)
 	}
 	if err == nil && l.onSuccess != nil {
 		l.onSuccess(a)
@@ -122,12 +122,12 @@ func errSuffix(err error) string {
 // decide observes and plans. It skips both if fault injection has ended and nothing has changed since the
 // loop last found nothing to do, unless the deadline for stopping the node has passed.
 func (w *simulation) decide(l *loop) {
-	if w.faultFree && l.changesWhenIdle == w.changes && !l.desired.DeadlinePassed {
+	if w.faultsStopped && l.changesWhenIdle == w.changes && !l.desired.DeadlinePassed {
 		return
 	}
-	state := l.state
+	stateBefore := l.state
 	defer func() {
-		if len(l.pending) > 0 || l.state != state {
+		if len(l.pending) > 0 || l.state != stateBefore {
 			w.changes++
 		} else {
 			l.changesWhenIdle = w.changes
@@ -161,7 +161,7 @@ func joinKinds(refusals []plan.Refusal) string {
 func (w *simulation) attempt(a plan.Action, l *loop) error {
 	n := w.node(a.Node)
 	outcome := 0
-	if !w.faultFree {
+	if !w.faultsStopped {
 		// pick returns 0 to 11. The nine values 0 to 8 become outcome 0, and 9, 10 and 11 become outcomes 1, 2
 		// and 3.
 		outcome = max(0, w.pick("outcome", 12)-8)
@@ -195,8 +195,8 @@ func (w *simulation) hang(a plan.Action, l *loop, n *node) {
 	w.hanging = append(w.hanging, hangingCall{
 		description: a.String(),
 		canTakeEffect: func() bool {
-			refused := reset && (c.appRunning || c.booting)
-			return n.container == c && c.generation == generation && !refused
+			resetRejected := reset && (c.appRunning || c.booting)
+			return n.container == c && c.generation == generation && !resetRejected
 		},
 		apply: func() error { return w.call(a, l.want) },
 	})
@@ -211,7 +211,7 @@ func (w *simulation) startAgent(n *node) {
 	n.container.awaitsRestart = false
 	n.container.generation++
 	w.changes++
-	l := w.newLoop(plan.ScopeStart, n, n.container.want)
+	l := w.newLoop(plan.ScopeStart, n, n.container.createdWith)
 	l.desired.StackHadData = !n.container.mayBootstrap
 	l.onSuccess = func(a plan.Action) {
 		if a.Verb == plan.StartNode || a.Verb == plan.BootstrapCluster {
@@ -230,7 +230,7 @@ func (w *simulation) stopContainer(n *node, destroy bool) {
 	}
 	c.stopRequested, c.stopping = true, true
 	w.changes++
-	want := c.want
+	want := c.createdWith
 	want.destroy = destroy
 	l := w.newLoop(plan.ScopeStop, n, want)
 	l.onSuccess = func(a plan.Action) {
@@ -374,7 +374,7 @@ func (w *simulation) changeNodes(d *deployment, a plan.Action) {
 		}
 		w.logf("up: starts %s", shortName(n.name))
 		n.container = &container{series: d.want.series, cookie: d.want.cookie, revision: d.want.revision,
-			want: d.want, mayBootstrap: mayBootstrap}
+			createdWith: d.want, mayBootstrap: mayBootstrap}
 		w.startAgent(n)
 		w.startJoinJob(d, n)
 	}
@@ -438,12 +438,12 @@ func (w *simulation) deleteNode(d *deployment, a plan.Action) {
 	w.logf("%s: deletes %s", d.name, shortName(n.name))
 	w.destroyed = w.destroyed || d.want.destroy && n.hasData()
 	n.volume, n.container = nil, nil
-	w.endLoop(joinJobOf(n))
+	w.endLoop(joinJobName(n))
 	d.action = nil
 }
 
-// joinJobOf returns the name of the loop that is a node's join job.
-func joinJobOf(n *node) string {
+// joinJobName returns the name of the loop that is a node's join job.
+func joinJobName(n *node) string {
 	return string(plan.ScopeJoin) + " of " + shortName(n.name)
 }
 

@@ -14,13 +14,13 @@ import (
 func (w *world) observe(want stackConfig, d plan.Desired) plan.State {
 	s := plan.State{}
 	main := w.mainCluster()
-	blind := w.pickBlindSpot()
+	blindSpot := w.pickBlindSpot()
 	if self := w.node(d.Self); self != nil && self.isolated {
 		return self.observeIsolated()
 	}
 	if main != nil {
 		s.ClusterID = main.id
-		if blind != blindCluster {
+		if blindSpot != blindCluster {
 			w.observeCluster(&s, main)
 		}
 	}
@@ -30,7 +30,7 @@ func (w *world) observe(want stackConfig, d plan.Desired) plan.State {
 		// volume.
 		if want.has(n) || main != nil && main.has(n) || n.volume != nil && d.Scope == plan.ScopeDeployment {
 			observed := w.observeNode(n, main, d)
-			if blind == blindNode && n.name != d.Self && w.pick("unseen", 2) == 1 {
+			if blindSpot == blindNode && n.name != d.Self && w.pick("unseen", 2) == 1 {
 				partial := plan.Node{Name: n.name}
 				if d.Scope == plan.ScopeDeployment { // These fields come from the Docker engine.
 					partial.Owner = observed.Owner
@@ -76,7 +76,7 @@ const (
 
 // pickBlindSpot chooses which part of the cluster an observation misses. Zero means that it misses nothing.
 func (w *world) pickBlindSpot() int {
-	if w.faultFree {
+	if w.faultsStopped {
 		return 0
 	}
 	// Ten of the twelve choices become zero, and the others become blindCluster and blindNode.
@@ -119,13 +119,13 @@ func (w *world) observeCluster(s *plan.State, main *cluster) {
 	// The model has two feature flags. The first stands for the stable flags of the oldest running series, and
 	// the second for an experimental flag.
 	s.Flags = []plan.FeatureFlag{
-		{Name: "of_this_series", Enabled: main.flagsSeries.Compare(w.oldestRunning(main)) >= 0, Stable: true},
+		{Name: "of_this_series", Enabled: main.flagsSeries.Compare(w.oldestRunningSeries(main)) >= 0, Stable: true},
 		{Name: "of_the_future", Enabled: false, Stable: false},
 	}
 }
 
-// oldestRunning returns the oldest series among the running members.
-func (w *world) oldestRunning(c *cluster) topology.Series {
+// oldestRunningSeries returns the oldest series among the running members.
+func (w *world) oldestRunningSeries(c *cluster) topology.Series {
 	oldest := topology.Series{}
 	for n := range c.members {
 		if n.up() && (oldest == topology.Series{} || n.container.series.Compare(oldest) < 0) {

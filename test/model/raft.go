@@ -165,7 +165,7 @@ func (q *queue) sync(r *replica) { r.node.volume.logs[q] = slices.Clone(q.replic
 // append writes a message to the leader's log, and copies that log to just enough followers for a majority.
 // If the second argument is true, it copies the log to all online followers. It reports whether the message
 // was committed.
-func (q *queue) append(message int, all bool) bool {
+func (q *queue) append(message int, toAllFollowers bool) bool {
 	if !q.hasLeader() {
 		return false
 	}
@@ -181,7 +181,7 @@ func (q *queue) append(message int, all bool) bool {
 		slices.Reverse(followers)
 	}
 	for _, r := range followers {
-		if r != leader && (all || r.voter && have < need) {
+		if r != leader && (toAllFollowers || r.voter && have < need) {
 			q.sync(r)
 			if r.voter {
 				have++

@@ -35,8 +35,8 @@ type Planner func(plan.State, plan.Desired) plan.Decision
 type simulation struct {
 	*world
 	plan Planner
-	// remaining selects the actions that a loop still runs after one of its actions has failed.
-	remaining RemainingFunc
+	// remainingAfterFailure selects the actions that a loop still runs after one of its actions has failed.
+	remainingAfterFailure RemainingFunc
 	// loops contains the join jobs and the reconcile job.
 	loops []*loop
 	// deploying is the current or most recent deployment. It is nil if that deployment was killed or
@@ -57,7 +57,7 @@ type hangingCall struct {
 
 // Run runs a planner through one schedule.
 func Run(choose Chooser, planner Planner) Result {
-	w := &simulation{world: newWorld(choose), plan: planner, remaining: plan.RemainingAfterFailure}
+	w := &simulation{world: newWorld(choose), plan: planner, remainingAfterFailure: plan.RemainingAfterFailure}
 	w.deploy()
 	for w.steps < scheduleSteps && w.violation == "" {
 		w.step()
@@ -72,7 +72,7 @@ func Run(choose Chooser, planner Planner) Result {
 // Whenever the planner refuses to act, settle checks that the refusal is justified, and resolves it as an
 // operator would.
 func (w *simulation) settle() {
-	w.faultFree = true
+	w.faultsStopped = true
 	w.logf("no more faults from here on")
 	w.heal()
 	w.deploying = nil
@@ -193,7 +193,7 @@ func (w *simulation) keepMembers() {
 
 // awaitDeployment advances all loops in turn until the deployment ends.
 func (w *simulation) awaitDeployment() {
-	for range settlingSteps {
+	for range maxSettlingSteps {
 		w.stepDeployment()
 		w.stepBackground()
 		d := w.deploying
@@ -324,15 +324,16 @@ func (w *simulation) checkQueue(q *queue) {
 		return
 	}
 	w.checkLog(q)
-	kept := 0
+	availableInStack := 0
 	for _, r := range q.available() {
 		if w.config.has(r.node) {
-			kept++
+			availableInStack++
 		}
 	}
-	if want := min(q.wantedReplicas(), len(w.config.nodes)); kept < want ||
+	if want := min(q.wantedReplicas(), len(w.config.nodes)); availableInStack < want ||
 		len(q.available()) != len(q.replicas) {
-		w.violatef(plan.RuleReplicas, "%s has %d of %d replicas at the end, %d caught up", q.id.Name, kept, want,
+		w.violatef(plan.RuleReplicas, "%s has %d of %d replicas at the end, %d caught up", q.id.Name,
+			availableInStack, want,
 			len(q.available()))
 	}
 }
@@ -376,7 +377,7 @@ func (w *simulation) justified(r plan.Refusal, want stackConfig) bool {
 	case plan.Downgrade, plan.UpgradeSkipsSeries:
 		return n.hasData() && !n.volume.series.SupportsUpgradeTo(want.series)
 	case plan.FlagsDisabled:
-		return main.flagsSeries != w.oldestRunning(main)
+		return main.flagsSeries != w.oldestRunningSeries(main)
 	case plan.OtherCluster:
 		return n.cluster() != nil && len(n.cluster().members) > 1 && w.isSplit()
 	case plan.StandaloneWithQueues:
@@ -474,7 +475,7 @@ func (w *simulation) resolveRefusal(r plan.Refusal) {
 			case !n.container.up:
 				w.startAgent(n)
 			case n.container.vmRunning && !n.container.appRunning && !n.container.booting:
-				_ = w.launch(n, false, n.container.want)
+				_ = w.launch(n, false, n.container.createdWith)
 			}
 		}
 		w.quiesce()
@@ -520,8 +521,8 @@ type RemainingFunc func(failed plan.Action, rest []plan.Action) []plan.Action
 // every call for the first of them fail, and replaces a node's volume. The replicas of all other queues
 // must still be restored.
 func RunWithFailingQueue(choose Chooser, planner Planner, remaining RemainingFunc) Result {
-	w := &simulation{world: newWorld(choose), plan: planner, remaining: remaining}
-	w.faultFree = true
+	w := &simulation{world: newWorld(choose), plan: planner, remainingAfterFailure: remaining}
+	w.faultsStopped = true
 	w.config.nodes = slices.Clone(w.nodes[:3])
 	w.config = w.config.normalized()
 	w.deploy()
@@ -537,7 +538,7 @@ func RunWithFailingQueue(choose Chooser, planner Planner, remaining RemainingFun
 	}
 	main.queues[0].failing = true
 	w.nodes[1].volume, w.nodes[1].container = nil, nil
-	w.endLoop(joinJobOf(w.nodes[1]))
+	w.endLoop(joinJobName(w.nodes[1]))
 	w.changes++
 	w.deploy()
 	w.awaitDeployment()

@@ -72,8 +72,8 @@ type container struct {
 	agent *loop
 	// mayBootstrap is true if the stack had no data when the container was created.
 	mayBootstrap bool
-	// want is the configuration that the container was created with.
-	want stackConfig
+	// createdWith is the configuration that the container was created with.
+	createdWith stackConfig
 }
 
 // cluster is a cluster's metadata. It can be changed while a majority of the members is up.
@@ -141,7 +141,7 @@ type stackConfig struct {
 
 // world is the true state of the stack during one schedule.
 type world struct {
-	choose Chooser
+	chooser Chooser
 	// trace contains one line for each event so far.
 	trace []string
 
@@ -162,8 +162,8 @@ type world struct {
 	destroyed bool
 	// messageCounter is the source of unique numbers for messages and queue names.
 	messageCounter int
-	// faultFree is true once no more faults are injected.
-	faultFree bool
+	// faultsStopped is true once no more faults are injected.
+	faultsStopped bool
 	// changes counts the changes to the world. Without faults, a new observation can differ from the previous
 	// one only if this count has increased.
 	changes int
@@ -197,7 +197,7 @@ const seedCount = 3
 
 // newWorld returns a world in which nothing has been deployed yet.
 func newWorld(choose Chooser) *world {
-	w := &world{choose: choose, executed: map[plan.Verb]int{}}
+	w := &world{chooser: choose, executed: map[plan.Verb]int{}}
 	for i := range 5 {
 		w.nodes = append(w.nodes, &node{name: plan.NodeName(topology.NodeName(fmt.Sprintf("rabbit%d", i+1)))})
 	}
@@ -216,7 +216,7 @@ func newWorld(choose Chooser) *world {
 }
 
 // pick returns the schedule's next choice, from 0 to n-1.
-func (w *world) pick(label string, n int) int { return w.choose.Choose(label, n) }
+func (w *world) pick(label string, n int) int { return w.chooser.Choose(label, n) }
 
 // logf adds a line to the trace. Every logged event also counts as a change to the world.
 func (w *world) logf(format string, args ...any) {
@@ -284,9 +284,9 @@ func (c *cluster) writable() bool { return c.hasMajority(nil) && (c.mnesia || c.
 // readable reports whether the metadata can be read.
 func (c *cluster) readable() bool { return c.hasMajority(nil) || c.leader != nil }
 
-// electMetadata elects a leader for the metadata store if it has none. It prefers a node that is not in
+// electMetadataLeader elects a leader for the metadata store if it has none. It prefers a node that is not in
 // maintenance mode.
-func (w *world) electMetadata(c *cluster) {
+func (w *world) electMetadataLeader(c *cluster) {
 	if c.leader != nil && c.leader.up() && c.leader.volume.cluster == c && c.has(c.leader) {
 		return
 	}
@@ -354,7 +354,8 @@ func (n *node) matches(want stackConfig) bool {
 	return n.container != nil && n.container.up && !n.container.stopRequested &&
 		n.container.series == want.series &&
 		n.container.cookie == want.cookie && n.container.revision == want.revision &&
-		n.container.want.typeOf(n) == want.typeOf(n) && slices.Equal(n.container.want.seeds(), want.seeds())
+		n.container.createdWith.typeOf(n) == want.typeOf(n) &&
+		slices.Equal(n.container.createdWith.seeds(), want.seeds())
 }
 
 // seeds returns the seed nodes. They are listed in every node's configuration, so changing them replaces

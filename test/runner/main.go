@@ -89,9 +89,10 @@ func run(args []string) error {
 	// Test the packages on the shared cluster even if a standalone package has failed, because finding their
 	// failures in a second run would take hours.
 	printHeading("testing packages on a shared cluster: %s", strings.Join(shared, " "))
-	sharedErr := livestack.WithSharedStack(ctx, func(outputs string) error {
+	sharedErr := livestack.WithSharedStack(ctx, func(outputsFile string) error {
 		// Test one package at a time, because they all inject faults into the same cluster.
-		err := goTest(ctx, slices.Concat([]string{"-p", "1"}, shared, flags), livestack.OutputsVariable+"="+outputs)
+		err := goTest(ctx, slices.Concat([]string{"-p", "1"}, shared, flags),
+			livestack.OutputsVariable+"="+outputsFile)
 		printHeading("removing the shared cluster")
 		return err
 	})

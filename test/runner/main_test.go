@@ -47,17 +47,17 @@ func TestTheLongTestsHaveEveryImage(t *testing.T) {
 	images := regexp.MustCompile(`(?m)^    (\S+:\S+)\) +official=`).FindAllStringSubmatch(string(script), -1)
 	assert.Greater(t, len(images), 7)
 	imageLines := regexp.MustCompile(`(?m)^[A-Z]+_IMAGES :=.*`).FindAllString(string(makefile), -1)
-	lists := strings.Fields(strings.Join(imageLines, " "))
+	makefileImages := strings.Fields(strings.Join(imageLines, " "))
 	for _, image := range images {
 		for name := range strings.SplitSeq(image[1], "|") {
-			assert.Contains(t, lists, name)
+			assert.Contains(t, makefileImages, name)
 		}
 	}
 }
 
 // Every test that the default run skips must exist, and must run with --long.
 func TestLongTestsAreRun(t *testing.T) {
-	skipped := regexp.MustCompile(`(?m)^func (` + strings.Trim(longOnlyTests, "^$") + `)\(`)
+	skippedTestPattern := regexp.MustCompile(`(?m)^func (` + strings.Trim(longOnlyTests, "^$") + `)\(`)
 	var existing []string
 	for _, dir := range defaultPackages {
 		files, err := filepath.Glob(filepath.Join("../..", dir, "*_test.go"))
@@ -65,7 +65,7 @@ func TestLongTestsAreRun(t *testing.T) {
 		for _, file := range files {
 			text, err := os.ReadFile(file)
 			require.NoError(t, err)
-			for _, match := range skipped.FindAllStringSubmatch(string(text), -1) {
+			for _, match := range skippedTestPattern.FindAllStringSubmatch(string(text), -1) {
 				existing = append(existing, match[1])
 				assert.Contains(t, longPackages, dir, match[1])
 			}

@@ -62,13 +62,13 @@ func BuildAgent(t *testing.T) string {
 }
 
 // New returns a cluster with the given number of nodes. It does not start the nodes.
-func New(t *testing.T, image string, nodes int) *Cluster {
+func New(t *testing.T, image string, nodeCount int) *Cluster {
 	t.Helper()
 	token := make([]byte, 3)
 	_, _ = rand.Read(token) // Read never fails.
 	prefix := "agent-" + hex.EncodeToString(token)
 	cluster, err := stackconfig.Parse(prefix,
-		map[string]string{"image": image, "nodes": strconv.Itoa(nodes), "memoryLimit": "512MiB"})
+		map[string]string{"image": image, "nodes": strconv.Itoa(nodeCount), "memoryLimit": "512MiB"})
 	require.NoError(t, err)
 	c := &Cluster{
 		t: t, prefix: prefix, image: image, agentBinary: BuildAgent(t), Cluster: cluster,
@@ -142,9 +142,9 @@ func (c *Cluster) StartNode(name string) {
 
 // StartJob starts a join job or the reconcile job in a container with the given host name. desired.Scope
 // selects the kind of job.
-func (c *Cluster) StartJob(host string, desired plan.Desired) {
+func (c *Cluster) StartJob(hostname string, desired plan.Desired) {
 	c.t.Helper()
-	c.start(host, desired, nil, nil)
+	c.start(hostname, desired, nil, nil)
 }
 
 // start creates and starts a container that runs the agent with the given desired state. host is the
@@ -246,9 +246,9 @@ func (c *Cluster) Await(description string, check func(ctx context.Context) erro
 }
 
 // AwaitJob waits until a job exits, and requires it to have succeeded.
-func (c *Cluster) AwaitJob(host string) {
+func (c *Cluster) AwaitJob(hostname string) {
 	c.t.Helper()
-	require.Equal(c.t, "0", c.Docker("wait", c.Container(host)), "the exit status of %s", host)
+	require.Equal(c.t, "0", c.Docker("wait", c.Container(hostname)), "the exit status of %s", hostname)
 }
 
 // remove removes the cluster's containers, volumes and network. If the test has failed, it first prints the

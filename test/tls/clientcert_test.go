@@ -34,7 +34,7 @@ func newClientCA(t *testing.T) certificate.Pair {
 // requireClientCertificates requires that a client can log in without a password using a certificate from
 // the given CA, that a certificate from another CA is rejected, and that passwords still work.
 func requireClientCertificates(
-	t *testing.T, c *cluster.Cluster, out topology.Outputs, pair certificate.Pair,
+	t *testing.T, c *cluster.Cluster, out topology.Outputs, clientCA certificate.Pair,
 ) {
 	t.Helper()
 	require.NoError(t, livetest.CallAPI(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
@@ -60,8 +60,8 @@ func requireClientCertificates(
 		}
 		return connection.Close()
 	}
-	assert.NoError(t, logInWith(issueClientCertificate(t, pair, clientUser)))
-	assert.Error(t, logInWith(issueClientCertificate(t, pair, "nobody")),
+	assert.NoError(t, logInWith(issueClientCertificate(t, clientCA, clientUser)))
+	assert.Error(t, logInWith(issueClientCertificate(t, clientCA, "nobody")),
 		"with a certificate for an unknown user")
 	assert.Error(t, logInWith(issueClientCertificate(t, newClientCA(t), clientUser)),
 		"with a certificate from another CA")
@@ -73,12 +73,12 @@ func requireClientCertificates(
 }
 
 // issueClientCertificate issues a client certificate for a user from the CA in pair.
-func issueClientCertificate(t *testing.T, pair certificate.Pair, name string) *tls.Certificate {
+func issueClientCertificate(t *testing.T, clientCA certificate.Pair, user string) *tls.Certificate {
 	t.Helper()
-	authority, err := certificate.ReadAuthority(pair)
+	authority, err := certificate.ReadAuthority(clientCA)
 	require.NoError(t, err)
 	// Peer makes the certificate valid as a client certificate.
-	leaf, err := authority.Issue(certificate.Subject{Name: name, Peer: true}, "", time.Now())
+	leaf, err := authority.Issue(certificate.Subject{Name: user, Peer: true}, "", time.Now())
 	require.NoError(t, err)
 	clientCert, err := tls.X509KeyPair([]byte(leaf.Chain), []byte(leaf.Key))
 	require.NoError(t, err)

@@ -44,9 +44,9 @@ const (
 	responseTimeout = 5 * time.Second
 	// queue is the queue that receives the test traffic.
 	queue = "tls"
-	// rate is the number of messages per second for each producer. There is one producer for each path, which
-	// is a way to connect: through the load balancer, to any node, or to one particular node.
-	rate = 20
+	// messagesPerSecond is the number of messages per second for each producer. There is one producer for each
+	// path, which is a way to connect: through the load balancer, to any node, or to one particular node.
+	messagesPerSecond = 20
 	// maxGap is the longest acceptable time without a confirm while certificates are renewed. It is generous,
 	// at three times the longest gap that was measured on a machine with a load average of 12 per core.
 	// TestOnlyTLS also requires that no connection is closed, which is the stricter check.
@@ -242,8 +242,8 @@ func requireOpenSSL(t *testing.T, out topology.Outputs) {
 		out.LoadBalancer.AMQPPort, out.LoadBalancer.ManagementPort, out.LoadBalancer.StatsPort,
 		out.Nodes[0].AMQPPort, out.Nodes[1].ManagementPort,
 	} {
-		for _, name := range []string{"-verify_ip=127.0.0.1", "-verify_hostname=localhost"} {
-			flag, value, _ := strings.Cut(name, "=")
+		for _, verifyOption := range []string{"-verify_ip=127.0.0.1", "-verify_hostname=localhost"} {
+			flag, value, _ := strings.Cut(verifyOption, "=")
 			output, err := openssl(t, ca, port, flag, value)
 			assert.NoErrorf(t, err, "port %d: %s", port, output)
 			assert.Containsf(t, output, "Verify return code: 0 (ok)", "port %d", port)
@@ -255,12 +255,12 @@ func requireOpenSSL(t *testing.T, out topology.Outputs) {
 	}
 }
 
-func openssl(t *testing.T, ca string, port int, flags ...string) (string, error) {
+func openssl(t *testing.T, caFile string, port int, flags ...string) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*responseTimeout)
 	defer cancel()
 	args := append([]string{
-		"s_client", "-connect", fmt.Sprintf("127.0.0.1:%d", port), "-CAfile", ca, "-verify_return_error",
+		"s_client", "-connect", fmt.Sprintf("127.0.0.1:%d", port), "-CAfile", caFile, "-verify_return_error",
 	}, flags...)
 	command := exec.CommandContext(ctx, "openssl", args...)
 	command.Stdin = strings.NewReader("")
@@ -381,7 +381,7 @@ func underTraffic(t *testing.T, c *cluster.Cluster, action func()) checker.Resul
 	require.NoError(t, traffic.Queue{Name: queue, Type: "quorum", Replicas: 3}.Declare(t.Context(), c))
 	h, missing, err := traffic.Background{
 		Config: traffic.Config{
-			Queue: queue, Paths: traffic.Paths(c.Outputs()), Rate: rate, Size: 256, TLS: c.TLS(),
+			Queue: queue, Paths: traffic.Paths(c.Outputs()), Rate: messagesPerSecond, Size: 256, TLS: c.TLS(),
 		},
 		Name: "renewed certificates", After: time.Second, Timeout: settleTimeout, Drain: settleTimeout,
 	}.Do(t.Context(), func() error {

@@ -38,14 +38,15 @@ func TestInterNodeTLS(t *testing.T) {
 
 	t.Log("nodes reject peers without a certificate from the stack's CA")
 	for _, node := range c.Nodes() {
-		requireOnlyPeers(t, out, node.Name, distributionAddress(t, s, node.Container))
+		requireUntrustedPeersRejected(t, out, node.Name, distributionAddress(t, s, node.Container))
 	}
 	t.Log("rabbitmqctl works without extra options, and only over TLS")
-	first := c.Nodes()[0].Container
-	output, err := c.Run(t.Context(), first, "rabbitmqctl", "cluster_status")
+	firstContainer := c.Nodes()[0].Container
+	output, err := c.Run(t.Context(), firstContainer, "rabbitmqctl", "cluster_status")
 	assert.NoError(t, err)
 	assert.Contains(t, output, c.Nodes()[2].NodeName)
-	_, err = c.Run(t.Context(), first, "env", "-u", "RABBITMQ_CTL_ERL_ARGS", "rabbitmqctl", "-t", "10", "status")
+	_, err = c.Run(t.Context(), firstContainer, "env", "-u", "RABBITMQ_CTL_ERL_ARGS", "rabbitmqctl", "-t", "10",
+		"status")
 	assert.Error(t, err)
 
 	t.Log("certificates are renewed while messages flow")
@@ -95,15 +96,16 @@ func TestInterNodeTLS(t *testing.T) {
 	livetest.WaitHealthyWithin(t, c, settleTimeout)
 	requireBacklog(t, c)
 	// The distribution port now uses plain text, so a TLS handshake must fail.
-	assert.Error(t, handshake(t, distributionAddress(t, s, first), &tls.Config{InsecureSkipVerify: true}))
-	_, err = c.Run(t.Context(), first, "rabbitmqctl", "cluster_status")
+	assert.Error(t,
+		handshake(t, distributionAddress(t, s, firstContainer), &tls.Config{InsecureSkipVerify: true}))
+	_, err = c.Run(t.Context(), firstContainer, "rabbitmqctl", "cluster_status")
 	assert.NoError(t, err)
 	s.Destroy()
 	s.AssertNothingLeft()
 }
 
-// backlog is the number of messages that publishBacklog leaves in the queue.
-const backlog = 10
+// backlogSize is the number of messages that publishBacklog leaves in the queue.
+const backlogSize = 10
 
 // requireBacklog waits until the queue's statistics, which lag by a few seconds, show the messages from
 // publishBacklog.
@@ -114,7 +116,7 @@ func requireBacklog(t *testing.T, c *cluster.Cluster) {
 		if err != nil {
 			return err
 		}
-		if q.Messages != backlog {
+		if q.Messages != backlogSize {
 			return fmt.Errorf("the queue contains %d messages", q.Messages)
 		}
 		return nil
@@ -127,7 +129,7 @@ func publishBacklog(t *testing.T, out topology.Outputs) {
 	t.Helper()
 	producer, err := clients.NewProducer(out.AMQPURLs, clients.WithTLSConfig(tlsConfig(t, out)))
 	require.NoError(t, err)
-	for range backlog {
+	for range backlogSize {
 		require.NoError(t, producer.Publish(t.Context(), clients.Message{RoutingKey: queue, Body: []byte("kept")}))
 	}
 	require.NoError(t, producer.Close(t.Context()))
@@ -146,15 +148,15 @@ func distributionAddress(t *testing.T, s *livestack.Stack, container string) str
 	return ""
 }
 
-// requireOnlyPeers requires that a node's Erlang distribution port rejects plain text, a peer without a
-// certificate, and a peer with a certificate from a CA other than the stack's.
-func requireOnlyPeers(t *testing.T, out topology.Outputs, name, address string) {
+// requireUntrustedPeersRejected requires that a node's Erlang distribution port rejects plain text, a peer
+// without a certificate, and a peer with a certificate from a CA other than the stack's.
+func requireUntrustedPeersRejected(t *testing.T, out topology.Outputs, name, address string) {
 	t.Helper()
 	// The greeting is the first message of the plain-text Erlang distribution handshake. It consists of a
 	// two-byte length, the tag "N", the fixed fields below, and a node name. The fixed fields are the
 	// capability flags (8 bytes), the creation number (4 bytes) and the length of the name (2 bytes).
-	const flags = "\x00\x00\x00\x0d\x07\xdf\x7f\xbd\x00\x00\x00\x01\x00\x01"
-	greeting := fmt.Sprintf("\x00%cN%s%s", len("N")+len(flags)+len(name), flags, name)
+	const fixedFields = "\x00\x00\x00\x0d\x07\xdf\x7f\xbd\x00\x00\x00\x01\x00\x01"
+	greeting := fmt.Sprintf("\x00%cN%s%s", len("N")+len(fixedFields)+len(name), fixedFields, name)
 	// The only acceptable responses are none at all, or a TLS alert, which starts with the byte 21.
 	if response := plainTextResponse(t, address, greeting); len(response) > 0 && response[0] != 21 {
 		assert.Failf(t, "the port responds in plain text", "%s: %q", name, response)

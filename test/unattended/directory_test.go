@@ -33,13 +33,13 @@ func TestDataDirectory(t *testing.T) {
 	}
 
 	t.Log("a move that cannot work is refused before a node is touched")
-	nodes := s.NodeIDs()
+	nodeIDs := s.NodeIDs()
 	s.Configure(map[string]any{"warren:dataDirectory": filepath.Join(first.path, "missing")})
 	requireRefused(t, s, "does not exist: mount its disk", "up")
 	s.Configure(map[string]any{"warren:dataDirectory": first.path, "warren:diskFreeLimit": "9GB"})
 	requireRefused(t, s, first.path+" has 8.0 GiB of free disk space", "up")
 	s.Configure(map[string]any{"warren:diskFreeLimit": nil})
-	assert.Equal(t, nodes, s.NodeIDs())
+	assert.Equal(t, nodeIDs, s.NodeIDs())
 
 	underTraffic(t, c, "moves", func() {
 		deploy(first.path)

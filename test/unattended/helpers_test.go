@@ -131,8 +131,8 @@ func declareQueue(t *testing.T, channel *amqp.Channel, name, queueType string) {
 	require.NoError(t, channel.QueueBind(name, "to-"+name, "amq.direct", false, nil))
 }
 
-// classicMessages is how many messages fillClassicQueues puts into each queue.
-const classicMessages = 100
+// classicMessageCount is how many messages fillClassicQueues puts into each queue.
+const classicMessageCount = 100
 
 // fillClassicQueues declares a classic queue named "on-<node>" on each node, and publishes messages to it.
 // A classic queue is not replicated, so these messages exist only on that node's disk.
@@ -141,7 +141,7 @@ func fillClassicQueues(t *testing.T, c *cluster.Cluster) {
 	for i, node := range c.Nodes() {
 		channel, closeConnection := openChannel(t, c, c.Outputs().AMQPURLs[i])
 		declareQueue(t, channel, "on-"+node.Name, topology.ClassicQueue)
-		publish(t, channel, "to-on-"+node.Name, classicMessages)
+		publish(t, channel, "to-on-"+node.Name, classicMessageCount)
 		closeConnection()
 	}
 }
@@ -153,7 +153,7 @@ func requireClassicMessages(t *testing.T, c *cluster.Cluster, nodes ...topology.
 	channel, closeConnection := openChannel(t, c, c.Outputs().AMQPURLs[0])
 	defer closeConnection() // Closing the connection requeues the messages.
 	for _, node := range nodes {
-		for i := range classicMessages {
+		for i := range classicMessageCount {
 			message, found, err := channel.Get("on-"+node.Name, false)
 			require.NoError(t, err)
 			require.Truef(t, found, "message %d of %s", i, node.Name)
@@ -264,7 +264,7 @@ func (w *webhook) notifications() []string {
 	return slices.Clone(w.notified)
 }
 
-func (w *webhook) reset() {
+func (w *webhook) clearNotifications() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.notified = nil

@@ -90,7 +90,7 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 		for i, host := range s.lab.Hosts {
 			node := c.Nodes()[i]
 			s.awaitQuiet(t)
-			s.webhook.reset()
+			s.webhook.clearNotifications()
 			require.NoError(t, s.lab.PowerOff(t.Context(), host))
 			s.webhook.await(t, "NodeDown "+node.Name)
 			// Only the first two hosts run a Prometheus, and each Prometheus watches the other.
@@ -144,20 +144,20 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 
 	t.Log("the heartbeats never paused for long, and they stop when the monitoring is stopped")
 	heartbeats := s.webhook.heartbeatTimes()
-	var longest time.Duration
+	var longestPause time.Duration
 	for i := 1; i < len(heartbeats); i++ {
-		longest = max(longest, heartbeats[i].Sub(heartbeats[i-1]))
+		longestPause = max(longestPause, heartbeats[i].Sub(heartbeats[i-1]))
 	}
-	t.Logf("%d heartbeats, at most %v apart", len(heartbeats), longest.Round(time.Second))
+	t.Logf("%d heartbeats, at most %v apart", len(heartbeats), longestPause.Round(time.Second))
 	assert.Greater(t, len(heartbeats), 5)
-	assert.Less(t, longest, 3*time.Minute)
+	assert.Less(t, longestPause, 3*time.Minute)
 	for _, monitor := range c.Outputs().Monitors() {
 		for _, container := range monitor.Containers() {
 			require.NoError(t, c.Stop(t.Context(), container, time.Minute))
 		}
 	}
 	count := len(s.webhook.heartbeatTimes())
-	require.NoError(t, wait.Sleep(t.Context(), longest+10*time.Second))
+	require.NoError(t, wait.Sleep(t.Context(), longestPause+10*time.Second))
 	assert.Len(t, s.webhook.heartbeatTimes(), count)
 
 	s.stack.Down()
@@ -168,14 +168,14 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 
 // requireDiskDiagnosis requires that `warren doctor` reports the missing disk of a node, and that the node
 // has not written to the empty mount point.
-func (s site) requireDiskDiagnosis(t *testing.T, node int) {
+func (s site) requireDiskDiagnosis(t *testing.T, nodeIndex int) {
 	t.Helper()
 	eventually(t, "the diagnosis of the missing disk", func() bool {
 		return slices.ContainsFunc(livetest.Diagnoses(t, s.cluster), func(d doctor.Diagnosis) bool {
-			return d.Name == "disk-missing" && strings.Contains(d.Found, s.disks[node].path)
+			return d.Name == "disk-missing" && strings.Contains(d.Found, s.disks[nodeIndex].path)
 		})
 	})
-	assert.Empty(t, s.disks[node].glob(t, "*/*"))
+	assert.Empty(t, s.disks[nodeIndex].glob(t, "*/*"))
 }
 
 // TestMaintenanceOfEveryHost stops, reboots and starts each host in turn, as docs/day-two.md describes.
@@ -194,10 +194,10 @@ func TestMaintenanceOfEveryHost(t *testing.T) {
 	closeConnection()
 	fillClassicQueues(t, c)
 	s.awaitQuiet(t)
-	s.webhook.reset()
+	s.webhook.clearNotifications()
 
 	requireRefused(t, s.stack, `"on-rabbit1"`, "stop", "rabbit1") // Without --yes, the classic queue blocks the stop.
-	var started struct{ Leaders map[string]int }
+	var startReport struct{ Leaders map[string]int }
 	underTraffic(t, c, "maintenance", func() {
 		for i, host := range s.lab.Hosts {
 			node := c.Nodes()[i]
@@ -215,14 +215,14 @@ func TestMaintenanceOfEveryHost(t *testing.T) {
 			require.EqualValues(t, "exited", state, "the node stays stopped across a reboot")
 			output, err := s.stack.Warren("start", node.Name, "--json").Output()
 			require.NoError(t, err)
-			require.NoError(t, json.Unmarshal(output, &started))
-			t.Logf("leaders after the start of %s: %v", node.Name, started.Leaders)
+			require.NoError(t, json.Unmarshal(output, &startReport))
+			t.Logf("leaders after the start of %s: %v", node.Name, startReport.Leaders)
 		}
 	})
 	s.awaitQuiet(t)
 	assert.Empty(t, s.webhook.notifications())
-	counts := slices.Collect(maps.Values(started.Leaders))
-	assert.LessOrEqual(t, slices.Max(counts)-slices.Min(counts), 1, "leaders: %v", started.Leaders)
+	counts := slices.Collect(maps.Values(startReport.Leaders))
+	assert.LessOrEqual(t, slices.Max(counts)-slices.Min(counts), 1, "leaders: %v", startReport.Leaders)
 	for _, diagnosis := range livetest.Diagnoses(t, c) {
 		assert.EqualValues(t, "not-replicated", diagnosis.Name, "the only warning must be about the classic queues")
 	}
@@ -242,7 +242,7 @@ func (s site) awaitSilenced(t *testing.T, node topology.NodeOutput, alerts ...st
 	alertmanagers, err := prometheus.AlertmanagersOf(s.cluster.Outputs())
 	require.NoError(t, err)
 	eventually(t, "the silenced alerts", func() bool {
-		silenced, err := alertmanagers.Silenced(t.Context(), []string{"warren stop " + node.Name})
+		silenced, err := alertmanagers.SilencedAlerts(t.Context(), []string{"warren stop " + node.Name})
 		isMissing := func(alert string) bool { return !slices.Contains(silenced, alert) }
 		return err == nil && !slices.ContainsFunc(alerts, isMissing)
 	})

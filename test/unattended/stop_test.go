@@ -30,9 +30,9 @@ func TestTheWholeClusterStopsQuickly(t *testing.T) {
 	}
 	// measure stops the cluster by calling stop and then starts it again, for the given number of rounds.
 	// Every node must exit cleanly, and the slowest stop must take less than three times the median.
-	measure := func(name string, times int, stop func(round int)) {
+	measure := func(name string, rounds int, stop func(round int)) {
 		var durations []time.Duration
-		for round := range times {
+		for round := range rounds {
 			start := time.Now()
 			stop(round)
 			durations = append(durations, time.Since(start).Round(100*time.Millisecond))
@@ -46,8 +46,8 @@ func TestTheWholeClusterStopsQuickly(t *testing.T) {
 			run("start", "--all")
 		}
 		slices.Sort(durations)
-		median := durations[times/2]
-		longest := durations[times-1]
+		median := durations[rounds/2]
+		longest := durations[rounds-1]
 		t.Logf("%s: median %v, longest %v", name, median, longest)
 		assert.Less(t, longest, 3*median, name)
 	}

@@ -69,7 +69,8 @@ func TestTimersAndAlerts(t *testing.T) {
 		return runService(t, s, filepath.Join(units, fmt.Sprintf("warren-%s-%s.service", s.Name, task)))
 	}
 
-	t.Log("a renewal does not deploy a pending change, and works although the containers of two jobs were removed")
+	t.Log("a renewal does not deploy a pending change, and works although the containers of two jobs were " +
+		"removed")
 	s.Configure(map[string]any{"warren:heartbeatSeconds": 17})
 	s.SetSecret("warren:alertReceivers", hook.receivers)
 	s.Remove("haproxy-config", "rabbit2-join")
@@ -138,9 +139,9 @@ func customAlertNode(t *testing.T, c *cluster.Cluster) string {
 // runService runs the command of a unit as systemd would: in its working directory, with only its
 // environment variables, and without a terminal. It adds the passphrase, which the unit expects to find in
 // its secrets file.
-func runService(t *testing.T, s *livestack.Stack, unit string) string {
+func runService(t *testing.T, s *livestack.Stack, unitFile string) string {
 	t.Helper()
-	text, err := os.ReadFile(unit)
+	text, err := os.ReadFile(unitFile)
 	require.NoError(t, err)
 	command := exec.CommandContext(t.Context(), "sh", "-c")
 	for line := range strings.Lines(strings.ReplaceAll(string(text), "%%", "%")) {

@@ -43,37 +43,37 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	secrets := map[string]string{"the first password": "s3cret-one", "the second password": "s3cret-two"}
 	s := livestack.New(t, map[string]any{"warren:tls": "required"})
 	s.SetSecret(passwordsSetting+".app", secrets["the first password"])
-	out := s.MustUp()
-	assert.True(t, strings.HasPrefix(out.AMQPURL, "amqps://app:s3cret-one@"),
+	outputsBefore := s.MustUp()
+	assert.True(t, strings.HasPrefix(outputsBefore.AMQPURL, "amqps://app:s3cret-one@"),
 		"amqpUrl must contain the application's credentials")
-	c := livetest.Connect(t, out)
+	c := livetest.Connect(t, outputsBefore)
 	livetest.WaitHealthyWithin(t, c, settleTimeout)
 
-	traffic := startWorkload(t, out)
+	traffic := startWorkload(t, outputsBefore)
 	require.NoError(t, wait.Sleep(t.Context(), trafficMargin))
 	t.Log("longest gap between confirms while no deployment runs:", traffic.longestGap())
 	s.MustUp()
 	t.Log("longest gap during a deployment without changes:", traffic.longestGap())
 	s.SetSecret(passwordsSetting+".app", secrets["the second password"])
-	changed := s.MustUp()
-	withNewPassword := livetest.Connect(t, changed)
+	outputsAfter := s.MustUp()
+	withNewPassword := livetest.Connect(t, outputsAfter)
 	require.NoError(t, wait.Sleep(t.Context(), trafficMargin))
 	t.Log("longest gap during the password change:", traffic.longestGap())
 	traffic.stop(t)
 
 	t.Log("new connections need the new password")
-	assert.NoError(t, logIn(t, changed.AMQPURL, changed))
-	assert.ErrorIs(t, logIn(t, out.AMQPURL, changed), amqp.ErrCredentials)
+	assert.NoError(t, logIn(t, outputsAfter.AMQPURL, outputsAfter))
+	assert.ErrorIs(t, logIn(t, outputsBefore.AMQPURL, outputsAfter), amqp.ErrCredentials)
 
 	t.Log("no secret is exposed")
-	secrets["the administrator's password"] = out.Password
-	secrets["the statistics password"] = out.StatsPassword
+	secrets["the administrator's password"] = outputsBefore.Password
+	secrets["the statistics password"] = outputsBefore.StatsPassword
 	requireHidden(t, s, withNewPassword, secrets)
 
 	t.Log("a user that is no longer in the definitions is removed")
 	require.NoError(t, s.Unset(passwordsSetting))
 	declare(t, withNewPassword, "queues: []", live.Options{Prune: true})
-	assert.ErrorIs(t, logIn(t, changed.AMQPURL, changed), amqp.ErrCredentials)
+	assert.ErrorIs(t, logIn(t, outputsAfter.AMQPURL, outputsAfter), amqp.ErrCredentials)
 	s.Destroy()
 	s.AssertNothingLeft()
 }
@@ -109,10 +109,10 @@ func logIn(t *testing.T, endpoint string, out topology.Outputs) error {
 
 // workload is a running producer and consumer, with a record of their messages.
 type workload struct {
-	producer   *clients.Producer
-	consumer   *clients.Consumer
-	cancel     context.CancelFunc
-	goroutines sync.WaitGroup
+	producer       *clients.Producer
+	consumer       *clients.Consumer
+	stopPublishing context.CancelFunc
+	goroutines     sync.WaitGroup
 
 	mu sync.Mutex
 	// confirmed and received contain message IDs.
@@ -142,16 +142,16 @@ func startWorkload(t *testing.T, out topology.Outputs) *workload {
 		}, clients.WithTLSConfig(config))
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
-	w.cancel = cancel
-	consumerCtx, stop := context.WithCancel(t.Context())
-	t.Cleanup(stop)
+	w.stopPublishing = cancel
+	consumerCtx, stopConsuming := context.WithCancel(t.Context())
+	t.Cleanup(stopConsuming)
 	w.goroutines.Go(func() { assert.NoError(t, w.consumer.Run(consumerCtx)) })
 	t.Cleanup(cancel)
 	// When publishing is canceled, the consumer keeps running until it has received the confirmed messages.
 	w.goroutines.Go(func() {
 		w.publish(ctx)
 		w.drain(consumerCtx)
-		stop()
+		stopConsuming()
 	})
 	return w
 }
@@ -219,7 +219,7 @@ func (w *workload) drain(ctx context.Context) {
 // stop stops the workload, and requires that no message was lost and no connection was closed.
 func (w *workload) stop(t *testing.T) {
 	t.Helper()
-	w.cancel()
+	w.stopPublishing()
 	w.goroutines.Wait()
 	t.Logf("%d confirmed, %d lost", len(w.confirmed), w.missing())
 	assert.NotEmpty(t, w.confirmed)

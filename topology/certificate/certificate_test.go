@@ -57,7 +57,7 @@ func TestCertificatesAreTheSameUntilTheyAreRenewed(t *testing.T) {
 	// therefore gives a time shortly before the end of that period.
 	second, _ := issue(t, a, rabbit1, "", now.Add(renewalPeriod-2*time.Hour))
 	assert.Equal(t, first, second)
-	for name, other := range map[string]func() (Pair, *x509.Certificate){
+	for name, issueOther := range map[string]func() (Pair, *x509.Certificate){
 		"next renewal period": func() (Pair,
 			*x509.Certificate) {
 			return issue(t, a, rabbit1, "", now.Add(renewalPeriod))
@@ -70,7 +70,7 @@ func TestCertificatesAreTheSameUntilTheyAreRenewed(t *testing.T) {
 			return issue(t, newAuthority(t), rabbit1, "", now)
 		},
 	} {
-		pair, _ := other()
+		pair, _ := issueOther()
 		assert.NotEqual(t, first.Chain, pair.Chain, name)
 		assert.NotEqual(t, first.Key, pair.Key, name)
 	}
@@ -189,9 +189,9 @@ func TestCustomCertificates(t *testing.T) {
 		changed := custom
 		test.change(&changed)
 		var messages []string
-		for _, m := range changed.Check(nil, test.at) {
-			messages = append(messages, m.Key+" "+m.Description)
-			assert.NotEmpty(t, m.Remedy, name)
+		for _, problem := range changed.Check(nil, test.at) {
+			messages = append(messages, problem.Key+" "+problem.Description)
+			assert.NotEmpty(t, problem.Remedy, name)
 		}
 		text := strings.Join(messages, "\n")
 		for _, want := range test.want {

@@ -131,17 +131,17 @@ var watchdogRoute = route{
 func prependRoute(parent *yaml.Node, first route) {
 	const key = "routes"
 	routes := []*yaml.Node{new(yamlNode(first))}
-	var others []*yaml.Node
+	var otherEntries []*yaml.Node
 	// The Content of a YAML mapping alternates between keys and values.
 	for pair := range slices.Chunk(parent.Content, 2) {
 		if pair[0].Value == key {
 			routes = append(routes, pair[1].Content...)
 		} else {
-			others = append(others, pair...)
+			otherEntries = append(otherEntries, pair...)
 		}
 	}
-	others = append(others, new(yamlNode(key)), &yaml.Node{Kind: yaml.SequenceNode, Content: routes})
-	parent.Content = others
+	otherEntries = append(otherEntries, new(yamlNode(key)), &yaml.Node{Kind: yaml.SequenceNode, Content: routes})
+	parent.Content = otherEntries
 }
 
 // DefaultAlertmanagerConf returns the result of [AlertmanagerConf] for a stack without receivers.

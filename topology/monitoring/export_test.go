@@ -94,18 +94,18 @@ func TestGrafanaQueriesTheStacksPrometheus(t *testing.T) {
 	require.NoError(t, err)
 	s := FromFirstHost(cluster.Outputs(topology.Secrets{}))
 	files := GrafanaFiles(s)
-	source := files["/etc/grafana/provisioning/datasources/warren.yaml"]
-	assert.Contains(t, source, "url: https://prometheus:9090")
-	assert.Contains(t, source, "basicAuthPassword: $__file{"+PasswordPath+"}")
-	assert.Contains(t, source, "tlsCACert: $__file{"+AuthorityPath+"}")
-	provider := files["/etc/grafana/provisioning/dashboards/warren.yaml"]
+	dataSourceFile := files["/etc/grafana/provisioning/datasources/warren.yaml"]
+	assert.Contains(t, dataSourceFile, "url: https://prometheus:9090")
+	assert.Contains(t, dataSourceFile, "basicAuthPassword: $__file{"+PasswordPath+"}")
+	assert.Contains(t, dataSourceFile, "tlsCACert: $__file{"+AuthorityPath+"}")
+	dashboardProviderFile := files["/etc/grafana/provisioning/dashboards/warren.yaml"]
 	for _, d := range Dashboards(s) {
-		path := grafanaDashboards + "/" + d.Name + ".json"
+		path := grafanaDashboardsDir + "/" + d.Name + ".json"
 		require.Contains(t, files, path)
 		assert.Contains(t, files[path], `"uid": "warren"`, "the dashboard must not prompt for a data source")
 		assert.NotContains(t, files[path], "__inputs")
 	}
-	assert.Contains(t, provider, "path: "+grafanaDashboards)
+	assert.Contains(t, dashboardProviderFile, "path: "+grafanaDashboardsDir)
 	env := GrafanaEnvironment(cluster, s)
 	assert.Contains(t, env, "https://127.0.0.1:3000")
 	assert.Contains(t, env, "GF_SECURITY_ADMIN_PASSWORD__FILE", "docker inspect must not show the password")

@@ -30,9 +30,9 @@ func Grafana(s Stack, d Dashboard) string {
 // grafanaDashboard builds a Grafana dashboard whose panels query the given data source. Grafana limits a
 // dashboard's uid to 40 characters. A stack's name can be too long for that, so the uid contains a hash of
 // the stack's name instead.
-func grafanaDashboard(s Stack, d Dashboard, source string) object {
-	const columns, height = 2, 8
-	const width = 24 / columns // Grafana's grid is 24 units wide.
+func grafanaDashboard(s Stack, d Dashboard, dataSourceUID string) object {
+	const panelsPerRow, height = 2, 8
+	const width = 24 / panelsPerRow // Grafana's grid is 24 units wide.
 	var panels []object
 	for i, p := range d.Panels {
 		var targets []object
@@ -43,9 +43,10 @@ func grafanaDashboard(s Stack, d Dashboard, source string) object {
 		}
 		panels = append(panels, object{
 			"id": i + 1, "type": "timeseries", "title": p.Title, "description": p.Help,
-			"datasource":  object{"type": "prometheus", "uid": source},
-			"targets":     targets,
-			"gridPos":     object{"x": i % columns * width, "y": i / columns * height, "w": width, "h": height},
+			"datasource": object{"type": "prometheus", "uid": dataSourceUID},
+			"targets":    targets,
+			"gridPos": object{"x": i % panelsPerRow * width, "y": i / panelsPerRow * height, "w": width,
+				"h": height},
 			"fieldConfig": object{"defaults": object{"unit": grafanaUnits[p.Unit], "min": 0}, "overrides": []any{}},
 		})
 	}
@@ -68,9 +69,9 @@ func renderJSON(value any) string {
 // These are the directories from which the stack's own Grafana loads, in this order: the definition of its
 // data source, the "provider" file that tells it where the dashboards are, and the dashboards themselves.
 const (
-	grafanaSources    = "/etc/grafana/provisioning/datasources"
-	grafanaProviders  = "/etc/grafana/provisioning/dashboards"
-	grafanaDashboards = topology.UploadPath + "/dashboards"
+	grafanaSourcesDir    = "/etc/grafana/provisioning/datasources"
+	grafanaProvidersDir  = "/etc/grafana/provisioning/dashboards"
+	grafanaDashboardsDir = topology.UploadPath + "/dashboards"
 )
 
 // sourceUID identifies the stack's Prometheus as a data source in the stack's Grafana.
@@ -90,20 +91,21 @@ func GrafanaFiles(s Stack) map[string]string {
 		secrets["tlsCACert"] = "$__file{" + AuthorityPath + "}"
 	}
 	files := map[string]string{
-		path.Join(grafanaSources, "warren.yaml"): renderYAML(object{"apiVersion": 1, "datasources": []object{{
+		path.Join(grafanaSourcesDir, "warren.yaml"): renderYAML(object{"apiVersion": 1, "datasources": []object{{
 			"name": "Prometheus of " + s.Name, "uid": sourceUID, "type": "prometheus", "access": "proxy",
 			"isDefault": true, "editable": false,
 			"url":       scheme + "://" + hostPort(topology.PrometheusHost, topology.PrometheusWebPort),
 			"basicAuth": true, "basicAuthUser": s.Username,
 			"jsonData": options, "secureJsonData": secrets,
 		}}}),
-		path.Join(grafanaProviders, "warren.yaml"): renderYAML(object{"apiVersion": 1, "providers": []object{{
-			"name": "warren", "folder": "Warren", "type": "file", "disableDeletion": true,
-			"options": object{"path": grafanaDashboards},
+		path.Join(grafanaProvidersDir, "warren.yaml"): renderYAML(object{"apiVersion": 1, "providers": []object{{
+			"folder": "Warren", //nolint:misspell // This is the key that Grafana expects.
+			"name":   "warren", "type": "file", "disableDeletion": true,
+			"options": object{"path": grafanaDashboardsDir},
 		}}}),
 	}
 	for _, d := range Dashboards(s) {
-		files[path.Join(grafanaDashboards, d.Name+".json")] = renderJSON(grafanaDashboard(s, d, sourceUID))
+		files[path.Join(grafanaDashboardsDir, d.Name+".json")] = renderJSON(grafanaDashboard(s, d, sourceUID))
 	}
 	return files
 }
@@ -118,7 +120,7 @@ func GrafanaEnvironment(c *topology.Cluster, s Stack) []string {
 		"GF_ANALYTICS_REPORTING_ENABLED", "false",
 		"GF_ANALYTICS_CHECK_FOR_UPDATES", "false",
 		"GF_ANALYTICS_CHECK_FOR_PLUGIN_UPDATES", "false",
-		"GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH", path.Join(grafanaDashboards, "overview.json"),
+		"GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH", path.Join(grafanaDashboardsDir, "overview.json"),
 	}
 	if s.TLS {
 		env = append(env, "GF_SERVER_PROTOCOL", "https", "GF_SERVER_CERT_FILE", CertificatePath,

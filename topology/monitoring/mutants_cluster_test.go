@@ -32,8 +32,8 @@ func promtoolInImage(t *testing.T) func(dir string, args ...string) (string, err
 	}
 }
 
-// mutants contains functions that each introduce one kind of mistake into a rule.
-var mutants = map[string]func(Rule) Rule{
+// mutations contains functions that each introduce one kind of mistake into a rule.
+var mutations = map[string]func(Rule) Rule{
 	"fires too late":        func(r Rule) Rule { r.For = 2*r.For + 10*time.Minute; return r },
 	"fires without waiting": func(r Rule) Rule { r.For = 0; return r },
 	"inverted comparison": func(r Rule) Rule {
@@ -61,7 +61,7 @@ func TestEveryMutantIsCaught(t *testing.T) {
 			}
 		}
 	}
-	for name, mutate := range mutants {
+	for name, mutate := range mutations {
 		for i, rule := range rules {
 			t.Run(rule.Name+": "+name, func(t *testing.T) {
 				mutated := slices.Clone(rules)

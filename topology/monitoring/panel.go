@@ -264,8 +264,8 @@ func applicationPanels(s Stack) []Panel {
 	if len(s.Applications) == 0 {
 		return nil
 	}
-	quantile := func(share string) string {
-		return `histogram_quantile(` + share + `, sum by (le) (rate(` +
+	quantile := func(fraction string) string {
+		return `histogram_quantile(` + fraction + `, sum by (le) (rate(` +
 			`warren_producer_confirm_seconds_bucket{job="applications"}[30s])))`
 	}
 	ratePerInstance := func(counter string) string {

@@ -29,7 +29,7 @@ func TestPanelsAreComplete(t *testing.T) {
 
 // To check the syntax of the panels' expressions, this test passes them to promtool as rules.
 func TestExpressionsParse(t *testing.T) {
-	tool, dir := promtool(t), t.TempDir()
+	runPromtool, dir := promtool(t), t.TempDir()
 	require.NoError(t, os.Chmod(dir, 0o755))
 	var rules []Rule
 	for _, d := range Dashboards(testStack(t)) {
@@ -40,13 +40,13 @@ func TestExpressionsParse(t *testing.T) {
 		}
 	}
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "rules.yml"), []byte(RuleFile("test", rules)), 0o644))
-	output, err := tool(dir, "check", "rules", "rules.yml")
+	output, err := runPromtool(dir, "check", "rules", "rules.yml")
 	assert.NoErrorf(t, err, "%s", output)
 }
 
 // The panels must count the clients of both load balancers, with and without TLS.
 func TestPanelsCountAllClients(t *testing.T) {
-	tool, dir := promtool(t), t.TempDir()
+	runPromtool, dir := promtool(t), t.TempDir()
 	require.NoError(t, os.Chmod(dir, 0o755))
 	// Each proxy of each load balancer has 3 sessions, and receives 1 connection and 100 bytes per second. The
 	// values are in promtool's notation, with one sample every five seconds: "3x20" repeats 3, and "0+5x20"
@@ -88,7 +88,7 @@ func TestPanelsCountAllClients(t *testing.T) {
 	}})
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "test.yml"), text, 0o644))
-	output, err := tool(dir, "test", "rules", "test.yml")
+	output, err := runPromtool(dir, "test", "rules", "test.yml")
 	assert.NoErrorf(t, err, "%s", output)
 }
 

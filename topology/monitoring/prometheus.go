@@ -12,9 +12,9 @@ import (
 const (
 	PrometheusPath = topology.UploadPath + "/prometheus.yml"
 	RulesPath      = topology.UploadPath + "/rules.yml"
-	// ownRulesDirectory contains the alerting rules that the operator has written, as opposed to Warren's
+	// operatorRulesDirectory contains the alerting rules that the operator has written, as opposed to Warren's
 	// rules in RulesPath.
-	ownRulesDirectory = topology.UploadPath + "/rules.d"
+	operatorRulesDirectory = topology.UploadPath + "/rules.d"
 	// ClusterTLSPath configures TLS between the Alertmanagers. It refers to PeerCertificatePath and
 	// PeerAuthorityPath.
 	ClusterTLSPath      = topology.UploadPath + "/cluster-tls.yml"
@@ -94,9 +94,11 @@ const sampleLimit = 20_000
 // scrapeTimeout is shorter than the scrape interval, as Prometheus requires.
 const scrapeTimeout = scrapeInterval - time.Second
 
-// OwnRulesPath returns the path in the Prometheus container of the operator's rule file with the given
+// OperatorRulesPath returns the path in the Prometheus container of the operator's rule file with the given
 // zero-based index.
-func OwnRulesPath(index int) string { return fmt.Sprintf("%s/%d.yml", ownRulesDirectory, index+1) }
+func OperatorRulesPath(index int) string {
+	return fmt.Sprintf("%s/%d.yml", operatorRulesDirectory, index+1)
+}
 
 // PrometheusConf renders the configuration of the stack's own Prometheus. That Prometheus sends its alerts
 // to all Alertmanagers. In addition to the jobs in baseConfig, it scrapes every Prometheus and Alertmanager
@@ -108,7 +110,7 @@ func PrometheusConf(s Stack) string {
 			Name: job, BasicAuth: &basicAuth{s.Username, PasswordPath}, Targets: staticConfigs("monitor", targets),
 		})
 	}
-	file.RuleFiles = []string{RulesPath, ownRulesDirectory + "/*.yml"}
+	file.RuleFiles = []string{RulesPath, operatorRulesDirectory + "/*.yml"}
 	// The alerting section has the same format as a scrape job, but no job name.
 	file.Alerting = &alerting{[]scrapeConfig{monitorJob("", s.Alertmanagers)}}
 	file.ScrapeConfigs = append(file.ScrapeConfigs,
@@ -119,8 +121,8 @@ func PrometheusConf(s Stack) string {
 // ScrapeFile renders the stack's scrape jobs for the `scrape_config_files` setting of an external
 // Prometheus. The second argument is the path of the CA certificate, which is used only if the stack has
 // TLS.
-func ScrapeFile(s Stack, authority string) string {
-	configs := baseConfig(s, authority).ScrapeConfigs
+func ScrapeFile(s Stack, caPath string) string {
+	configs := baseConfig(s, caPath).ScrapeConfigs
 	// Set the intervals explicitly, because the external Prometheus may scrape less often than the alerts
 	// require.
 	for i, c := range configs {
@@ -133,26 +135,26 @@ func ScrapeFile(s Stack, authority string) string {
 }
 
 // withTLS enables TLS in a scrape configuration if the stack uses TLS.
-func (s Stack) withTLS(authority string, c scrapeConfig) scrapeConfig {
+func (s Stack) withTLS(caPath string, c scrapeConfig) scrapeConfig {
 	if s.TLS {
 		c.Scheme = "https"
-		c.TLS = &tlsConfig{authority, s.ServerName}
+		c.TLS = &tlsConfig{caPath, s.ServerName}
 	}
 	return c
 }
 
 // baseConfig returns the configuration that the stack's own Prometheus and an external Prometheus have in
 // common.
-func baseConfig(s Stack, authority string) prometheusFile {
+func baseConfig(s Stack, caPath string) prometheusFile {
 	var file prometheusFile
 	file.Global.ScrapeInterval = formatDuration(scrapeInterval)
 	file.Global.ScrapeTimeout = formatDuration(scrapeTimeout)
 	file.Global.EvaluationInterval = formatDuration(scrapeInterval)
 	file.Global.ExternalLabels = map[string]string{"stack": s.Name}
 	file.ScrapeConfigs = []scrapeConfig{
-		s.withTLS(authority,
+		s.withTLS(caPath,
 			scrapeConfig{Name: jobNodes, SampleLimit: sampleLimit, Targets: staticConfigs("node", s.Nodes)}),
-		s.withTLS(authority, scrapeConfig{
+		s.withTLS(caPath, scrapeConfig{
 			Name: jobBalancers,
 			// Leave out the metrics of listeners.
 			Params:      map[string][]string{"scope": {"global", "frontend", "backend", "server"}},
@@ -161,7 +163,7 @@ func baseConfig(s Stack, authority string) prometheusFile {
 		{Name: jobAgents, SampleLimit: sampleLimit, Targets: staticConfigs("agent", s.Agents)},
 	}
 	if len(s.watchedQueues()) > 0 {
-		file.ScrapeConfigs = append(file.ScrapeConfigs, s.withTLS(authority, s.queueScrape()))
+		file.ScrapeConfigs = append(file.ScrapeConfigs, s.withTLS(caPath, s.queueScrape()))
 	}
 	if len(s.Applications) > 0 {
 		file.ScrapeConfigs = append(file.ScrapeConfigs, scrapeConfig{

@@ -30,23 +30,23 @@ func TestPromtoolAcceptsTheConfiguration(t *testing.T) {
 
 func checkWithPromtool(t *testing.T, s Stack) {
 	t.Helper()
-	tool, dir := promtool(t), t.TempDir()
+	runPromtool, dir := promtool(t), t.TempDir()
 	require.NoError(t, os.Chmod(dir, 0o755))
-	pair, err := certificate.NewAuthority("test", time.Now())
+	authority, err := certificate.NewAuthority("test", time.Now())
 	require.NoError(t, err)
 	for name, text := range map[string]string{
 		"prometheus.yml":  strings.ReplaceAll(PrometheusConf(s), topology.UploadPath+"/", ""),
 		"rules.yml":       RuleFile(s.Name, Rules(s)),
 		"web.yml":         strings.ReplaceAll(WebConf(s, testSecrets), topology.UploadPath+"/", ""),
 		"password":        testSecrets.StatsPassword,
-		"ca.pem":          pair.Chain,
-		"certificate.pem": pair.PEM(),
+		"ca.pem":          authority.Chain,
+		"certificate.pem": authority.PEM(),
 	} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 	}
-	output, err := tool(dir, "check", "config", "--lint=all", "--lint-fatal", "prometheus.yml")
+	output, err := runPromtool(dir, "check", "config", "--lint=all", "--lint-fatal", "prometheus.yml")
 	require.NoErrorf(t, err, "%s", output)
-	output, err = tool(dir, "check", "web-config", "web.yml")
+	output, err = runPromtool(dir, "check", "web-config", "web.yml")
 	require.NoErrorf(t, err, "%s", output)
 }
 

@@ -36,15 +36,15 @@ func (s Stack) queueScrape() scrapeConfig {
 
 // queueMetric returns an expression for a metric of each queue whose name matches one of the regular
 // expressions. It takes the maximum, because two nodes can report the same queue during a leader change.
-func queueMetric(name string, queues ...string) string {
+func queueMetric(name string, queuePatterns ...string) string {
 	return fmt.Sprintf(`max by (vhost, queue) (rabbitmq_detailed_queue_%s{job=%q,queue=~%q})`, name, jobQueues,
-		topology.QueuePattern(queues))
+		topology.QueuePattern(queuePatterns))
 }
 
-// isNotStream returns an expression that filters out streams, which count all retained messages as ready.
+// notStreamFilter returns an expression that filters out streams, which count all retained messages as ready.
 // It relies on the metric for reductions, Erlang's measure of the work that a process has done. A stream
 // always reports 0, whereas any other queue reports more.
-func isNotStream(queues ...string) string {
+func notStreamFilter(queues ...string) string {
 	return queueMetric("process_reductions_total", queues...) + ` > 0`
 }
 
@@ -68,7 +68,7 @@ func nobodyConsumesRule(s Stack) Rule {
 		Name: "NobodyConsumes",
 		When: "messages are waiting in a [monitored queue](#monitor-individual-queues) that has no consumers",
 		Expr: queueMetric("consumers", s.Queues...) + ` == 0 and ` + queueMetric("messages_ready", s.Queues...) +
-			` > 0 and ` + isNotStream(s.Queues...),
+			` > 0 and ` + notStreamFilter(s.Queues...),
 		For:      whenSustained,
 		Severity: Warning,
 		Summary: "Messages are waiting in queue {{ $labels.queue }} in virtual host {{ $labels.vhost }}, " +
@@ -85,7 +85,7 @@ func backlogRule(s Stack, b topology.Backlog) Rule {
 		Name: "QueueBacklog",
 		When: "a queue contains more messages than [your limit](#backlog-alerts). The delay is the " +
 			"`for` value of that limit, so it can differ from the one shown here",
-		Expr:     fmt.Sprintf(`%s > %d and %s`, queueMetric("messages", b.Queues), b.Messages, isNotStream(b.Queues)),
+		Expr:     fmt.Sprintf(`%s > %d and %s`, queueMetric("messages", b.Queues), b.Messages, notStreamFilter(b.Queues)),
 		For:      b.For.Value(),
 		Severity: Warning,
 		// A queue can exceed several limits, and the labels of these alerts must differ.

@@ -86,8 +86,8 @@ func linkState(node, peer string) string {
 	return nodeSeries("erlang_vm_dist_node_state", node, fmt.Sprintf(`,peer="rabbit@%s"`, peer))
 }
 
-// serverUp returns the series that shows whether the load balancer considers a node to be up.
-func serverUp(node string) string {
+// balancerSeesNodeUp returns the series that shows whether the load balancer considers a node to be up.
+func balancerSeesNodeUp(node string) string {
 	return fmt.Sprintf(`haproxy_server_status{job="haproxy",balancer="haproxy",container="warren-test-haproxy",`+
 		`proxy="amqp",server="%s",state="UP"}`, node)
 }
@@ -155,9 +155,9 @@ func healthySeries() map[string]string {
 		series[nodeSeries("warren_raft_groups", node, "")] = always("2000")
 		series[queueScrapeUp(node)] = always("1")
 		series[queuesLedBy(node)] = always("10")
-		series[serverUp(node)] = always("1")
+		series[balancerSeesNodeUp(node)] = always("1")
 		// HAProxy has a backup server for each node, which it uses only while no node is part of a majority.
-		series[serverUp(node+"-minority")] = always("0")
+		series[balancerSeesNodeUp(node+"-minority")] = always("0")
 		for _, peer := range nodeNames {
 			if peer != node {
 				series[linkState(node, peer)] = always("3")
@@ -185,7 +185,7 @@ func nodesDown(samples int, nodes ...string) map[string]string {
 	for _, node := range nodes {
 		changes[nodeSeries("up", node, "")] = fmt.Sprintf(outageFormat, "1", "0")
 		changes[queueScrapeUp(node)] = fmt.Sprintf(outageFormat, "1", "0")
-		changes[serverUp(node)] = fmt.Sprintf(outageFormat, "1", "0")
+		changes[balancerSeesNodeUp(node)] = fmt.Sprintf(outageFormat, "1", "0")
 		for _, peer := range nodeNames {
 			if peer != node {
 				changes[linkState(node, peer)] = fmt.Sprintf("3x%d _x%d %s", samplesIn1Min-1, samples, always("3"))
@@ -237,7 +237,7 @@ var scenarios = []scenario{
 			linkState("rabbit1", "rabbit3"): stepAfterOneMinute("3", "_"),
 			linkState("rabbit2", "rabbit1"): stepAfterOneMinute("3", "1"),
 			linkState("rabbit3", "rabbit1"): stepAfterOneMinute("3", "_"),
-			serverUp("rabbit1"):             stepAfterOneMinute("1", "0"), activeServers: stepAfterOneMinute("3", "2"),
+			balancerSeesNodeUp("rabbit1"):   stepAfterOneMinute("1", "0"), activeServers: stepAfterOneMinute("3", "2"),
 		},
 		firing: map[time.Duration][]string{
 			time.Minute + 10*time.Second: nil, time.Minute + 30*time.Second: {"NodesSeparated"},
@@ -425,7 +425,7 @@ var scenarios = []scenario{
 	{
 		name: "nobody reads a monitored stream, which keeps its messages",
 		changes: map[string]string{
-			queueSeries("consumers"):                stepAfterOneMinute("1", "0"),
+			queueSeries("consumers"): stepAfterOneMinute("1", "0"),
 			// The alert recognizes a stream by its count of Erlang process reductions, which is always 0.
 			queueSeries("process_reductions_total"): always("0"),
 		},
@@ -650,8 +650,9 @@ var scenarios = []scenario{
 		name: "the load balancer stops",
 		changes: map[string]string{
 			balancerUp: stepAfterOneMinute("1", "0"), activeServers: stepAfterOneMinute("3", "_"),
-			serverUp("rabbit1"): stepAfterOneMinute("1", "_"), serverUp("rabbit2"): stepAfterOneMinute("1", "_"),
-			serverUp("rabbit3"): stepAfterOneMinute("1", "_"),
+			balancerSeesNodeUp("rabbit1"): stepAfterOneMinute("1", "_"),
+			balancerSeesNodeUp("rabbit2"): stepAfterOneMinute("1", "_"),
+			balancerSeesNodeUp("rabbit3"): stepAfterOneMinute("1", "_"),
 		},
 		firing: map[time.Duration][]string{
 			time.Minute + 10*time.Second: nil, time.Minute + 20*time.Second: {"LoadBalancerDown"},
@@ -673,7 +674,7 @@ var scenarios = []scenario{
 	{
 		name: "the load balancer marks a running node as down",
 		changes: map[string]string{
-			serverUp("rabbit2"): stepAfterOneMinute("1", "0"), activeServers: stepAfterOneMinute("3", "2"),
+			balancerSeesNodeUp("rabbit2"): stepAfterOneMinute("1", "0"), activeServers: stepAfterOneMinute("3", "2"),
 		},
 		firing: map[time.Duration][]string{2 * time.Minute: nil, 3*time.Minute + 10*time.Second: {"ServerDown"}},
 	},

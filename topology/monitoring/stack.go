@@ -84,12 +84,12 @@ func FromExternal(outputs topology.Outputs) Stack {
 	return s
 }
 
-// jobs lists the names of the scrape jobs to which Stack.Prefix is prepended.
-var jobs = []string{jobNodes, jobBalancers, jobAgents, jobQueues, jobApplications}
+// prefixedJobs lists the names of the scrape jobs to which Stack.Prefix is prepended.
+var prefixedJobs = []string{jobNodes, jobBalancers, jobAgents, jobQueues, jobApplications}
 
 // withJobPrefix adds the stack's prefix to the job names in a PromQL expression.
 func (s Stack) withJobPrefix(expr string) string {
-	for _, job := range jobs {
+	for _, job := range prefixedJobs {
 		expr = strings.ReplaceAll(expr, `job="`+job+`"`, `job="`+s.Prefix+job+`"`)
 	}
 	return expr
@@ -170,16 +170,16 @@ func hostPort(host string, port int) string { return net.JoinHostPort(host, strc
 // ExportFiles returns the files for an external Prometheus and Grafana, by file name.
 func ExportFiles(outputs topology.Outputs) map[string]string {
 	s := FromExternal(outputs)
-	prefix := "warren-" + s.Name + "."
+	fileNamePrefix := "warren-" + s.Name + "."
 	files := map[string]string{
-		prefix + "scrape.yml": ScrapeFile(s, prefix+"ca.pem"),
-		prefix + "rules.yml":  RuleFile(s.Name, Rules(s)),
+		fileNamePrefix + "scrape.yml": ScrapeFile(s, fileNamePrefix+"ca.pem"),
+		fileNamePrefix + "rules.yml":  RuleFile(s.Name, Rules(s)),
 	}
 	if outputs.CACertificate != "" {
-		files[prefix+"ca.pem"] = outputs.CACertificate
+		files[fileNamePrefix+"ca.pem"] = outputs.CACertificate
 	}
 	for _, d := range Dashboards(s) {
-		files[prefix+d.Name+".json"] = Grafana(s, d)
+		files[fileNamePrefix+d.Name+".json"] = Grafana(s, d)
 	}
 	return files
 }

@@ -54,9 +54,9 @@ var bcryptEncoding = base64.NewEncoding("./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijk
 // rendering would replace the containers on every deployment. That rules out package bcrypt, which always
 // uses a random salt. The tests use package bcrypt to verify this implementation.
 func passwordHash(username string, s topology.Secrets) string {
-	const length = 16
+	const saltLength = 16
 	purpose := "salt of the password of " + username
-	salt, err := hkdf.Key(sha256.New, []byte(s.ErlangCookie), []byte(s.StatsPassword), purpose, length)
+	salt, err := hkdf.Key(sha256.New, []byte(s.ErlangCookie), []byte(s.StatsPassword), purpose, saltLength)
 	if err != nil {
 		panic("monitoring: " + err.Error()) // HKDF fails only if too many bytes are requested.
 	}

@@ -45,8 +45,8 @@ var imageOfSeries = map[topology.Series]string{
 }
 
 const (
-	// bootDeadline is the timeout for a node to start, or to respond to rabbitmqctl.
-	bootDeadline = 6 * time.Minute
+	// bootTimeout is the timeout for a node to start, or to respond to rabbitmqctl.
+	bootTimeout = 6 * time.Minute
 	// startupMessage is part of the startup banner, which is printed at every log level.
 	startupMessage = " completed with "
 )
@@ -295,7 +295,7 @@ func (d dockerEngine) bootNode(
 		}
 		return errors.New(logs)
 	}
-	if err := wait.Within(t.Context(), bootDeadline, time.Second, "the node to start",
+	if err := wait.Within(t.Context(), bootTimeout, time.Second, "the node to start",
 		checkStarted); err != nil {
 		return nil, err
 	}
@@ -362,7 +362,7 @@ func (n *bootedNode) eval(t *testing.T, expression string) (answer string) {
 		}
 		return nil
 	}
-	require.NoError(t, wait.Within(t.Context(), bootDeadline, time.Second, "the node to respond", tryEval))
+	require.NoError(t, wait.Within(t.Context(), bootTimeout, time.Second, "the node to respond", tryEval))
 	return answer
 }
 

@@ -121,12 +121,12 @@ func (d haproxyData) Relays() []relay {
 			// to different nodes.
 			balance = "roundrobin"
 		}
-		add := func(titleSuffix, name string, port, offset int) {
+		add := func(titleSuffix, name string, port, publishedPortOffset int) {
 			nodePort := func(n topology.Node) int {
 				if n.Host == d.host {
 					return port
 				}
-				return d.ProtocolHostPort(n, p) + offset
+				return d.ProtocolHostPort(n, p) + publishedPortOffset
 			}
 			relays = append(relays, relay{
 				Title: "Listener for " + p.Name + titleSuffix, Name: name, Balance: balance,

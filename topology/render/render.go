@@ -1,6 +1,6 @@
 // Package render generates the configuration files of a cluster for its RabbitMQ series. These include
-// rabbitmq.conf, advanced.config, enabled_plugins, the definitions that nodes import at boot, the arguments of the Erlang
-// virtual machine, haproxy.cfg and keepalived.conf.
+// rabbitmq.conf, advanced.config, enabled_plugins, the definitions that nodes import at boot, the arguments
+// of the Erlang virtual machine, haproxy.cfg and keepalived.conf.
 package render
 
 import (

@@ -13,8 +13,8 @@ var (
 	applicationPattern = regexp.MustCompile(`^[a-z][a-z0-9_]*$`)
 	// termKeyPattern matches the key of a {key, value} tuple at any depth.
 	termKeyPattern = regexp.MustCompile(`\{\s*([a-z][A-Za-z0-9_]*)\s*,`)
-	// quotedKeyPattern matches a quoted atom that would also be valid without quotes.
-	quotedKeyPattern = regexp.MustCompile(`^'[a-z][A-Za-z0-9_]*'$`)
+	// needlesslyQuotedAtomPattern matches a quoted atom that would also be valid without quotes.
+	needlesslyQuotedAtomPattern = regexp.MustCompile(`^'[a-z][A-Za-z0-9_]*'$`)
 	// literalOrCommentPattern matches Erlang strings, quoted atoms and comments, which must not be searched
 	// for keys.
 	literalOrCommentPattern = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|%[^\n]*`)
@@ -38,7 +38,7 @@ func checkAdvancedConfig(c checker, config map[string]string) {
 			switch {
 			case strings.HasPrefix(text, "%"):
 				return ""
-			case quotedKeyPattern.MatchString(text): // The quotes make no difference to Erlang.
+			case needlesslyQuotedAtomPattern.MatchString(text): // The quotes make no difference to Erlang.
 				return strings.Trim(text, "'")
 			}
 			return "x"
@@ -49,7 +49,7 @@ func checkAdvancedConfig(c checker, config map[string]string) {
 			continue
 		}
 		for _, match := range termKeyPattern.FindAllStringSubmatch(stripped, -1) {
-			if r, reserved := reservedTerm(application, match[1]); reserved {
+			if r, reserved := reservationForAdvancedKey(application, match[1]); reserved {
 				c.field(application).add("sets "+match[1]+", which "+r.effect, r.advice())
 			}
 		}

@@ -55,8 +55,8 @@ func TestDecodeReadsEveryKey(t *testing.T) {
 // FuzzParse checks that any input results either in a cluster that can be rendered, or in problems that
 // explain what to do.
 func FuzzParse(f *testing.F) {
-	for _, m := range invalidConfigs {
-		for key, value := range m.raw {
+	for _, invalid := range invalidConfigs {
+		for key, value := range invalid.raw {
 			f.Add("dev", key, value)
 		}
 	}

@@ -25,15 +25,15 @@ func TestExamplesInTheDocumentationAreValid(t *testing.T) {
 	for _, page := range pages {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
-		hosts := ""
+		earlierHosts := ""
 		for _, block := range stackFileExample.FindAllStringSubmatch(string(text), -1) {
 			examples++
 			raw := rawConfig(t, block[1])
 			if raw["hosts"] != "" {
-				hosts = raw["hosts"]
+				earlierHosts = raw["hosts"]
 			}
 			if raw["virtualAddress"] != "" { // The example relies on the hosts of an earlier example on the page.
-				raw["hosts"] = hosts
+				raw["hosts"] = earlierHosts
 			}
 			_, err := Parse("docs", raw)
 			assert.NoError(t, err, "%s:\n%s", page, block[1])

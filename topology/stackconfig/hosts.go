@@ -17,18 +17,19 @@ func checkHosts(c checker, hosts []topology.Host) {
 	// Each map records the index of the first host that has a given value.
 	names, engines, addresses := map[string]int{}, map[string]int{}, map[string]int{}
 	for i, h := range hosts {
-		host := c.index(i)
-		if !nodePattern.MatchString(h.Name) {
-			host.field("name").invalid(h.Name, nameRemedy)
+		hostChecker := c.index(i)
+		if !hostLabelPattern.MatchString(h.Name) {
+			hostChecker.field("name").invalid(h.Name, nameRemedy)
 		}
-		checkEngine(host, h)
-		checkDataDirectory(host.field("dataDirectory"), h.DataDirectory)
-		checkHostAddress(host.field("address"), h.Address)
-		checkUnique(host.field("name"), names, i, h.Name, uniqueRemedy)
-		checkUnique(host.field("engine"), engines, i, h.Engine, uniqueRemedy)
-		checkUnique(host.field("address"), addresses, i, h.Address, uniqueRemedy)
+		checkEngine(hostChecker, h)
+		checkDataDirectory(hostChecker.field("dataDirectory"), h.DataDirectory)
+		checkHostAddress(hostChecker.field("address"), h.Address)
+		checkUnique(hostChecker.field("name"), names, i, h.Name, uniqueRemedy)
+		checkUnique(hostChecker.field("engine"), engines, i, h.Engine, uniqueRemedy)
+		checkUnique(hostChecker.field("address"), addresses, i, h.Address, uniqueRemedy)
 		if (h.Zone == "") != (hosts[0].Zone == "") {
-			host.field("zone").add("is set for some hosts but not for others", "set a zone for all hosts or for none")
+			hostChecker.field("zone").add("is set for some hosts but not for others",
+				"set a zone for all hosts or for none")
 		}
 	}
 }

@@ -227,7 +227,7 @@ func TestWarningsAboutHosts(t *testing.T) {
 
 func TestVirtualAddress(t *testing.T) {
 	hosts := sampleHosts("a", "b", "c")
-	for name, c := range map[string]struct {
+	for name, test := range map[string]struct {
 		config  topology.Config
 		wantErr string
 	}{
@@ -245,9 +245,9 @@ func TestVirtualAddress(t *testing.T) {
 			"1 load balancer"},
 		"three load balancers": {topology.Config{Hosts: hosts, LoadBalancers: 3, VirtualAddress: "192.0.2.99"}, ""},
 	} {
-		cluster, err := New("test", c.config)
-		if c.wantErr != "" {
-			assert.ErrorContains(t, err, c.wantErr, name)
+		cluster, err := New("test", test.config)
+		if test.wantErr != "" {
+			assert.ErrorContains(t, err, test.wantErr, name)
 			continue
 		}
 		require.NoError(t, err, name)

@@ -57,22 +57,22 @@ func checkMemoryLimit(c checker, limit topology.Size) {
 
 // checkWatermark validates warren:memoryHighWatermark, the fraction of its memory at which a node blocks
 // publishers.
-func checkWatermark(c checker, share float64) {
+func checkWatermark(c checker, watermark float64) {
 	remedy := fmt.Sprintf("use a fraction of the memory from %v to 1, such as 0.6", minWatermark)
 	limit := float64(c.MemoryLimit.Bytes())
 	nodes := float64(len(c.Nodes))
 	switch {
-	case math.IsNaN(share) || share < 0 || share > 1:
-		c.add(fmt.Sprintf("is %v", share), remedy)
-	case share < minWatermark:
-		c.add(fmt.Sprintf("is %v, at which publishers would always be blocked", share), remedy)
-	case c.MemoryLimit == noMemoryLimit && !c.HasHosts() && share*nodes > maxMemoryShare:
+	case math.IsNaN(watermark) || watermark < 0 || watermark > 1:
+		c.add(fmt.Sprintf("is %v", watermark), remedy)
+	case watermark < minWatermark:
+		c.add(fmt.Sprintf("is %v, at which publishers would always be blocked", watermark), remedy)
+	case c.MemoryLimit == noMemoryLimit && !c.HasHosts() && watermark*nodes > maxMemoryShare:
 		c.add(fmt.Sprintf("is %v, so without a memory limit, %v nodes could use %.0f %% of the machine's memory",
-			share, nodes, 100*share*nodes),
+			watermark, nodes, 100*watermark*nodes),
 			fmt.Sprintf("use %.2f or less, or set warren:memoryLimit", math.Floor(maxMemoryShare/nodes*100)/100))
-	case limit >= minMemoryLimit && share*limit < MinWatermarkBytes:
+	case limit >= minMemoryLimit && watermark*limit < MinWatermarkBytes:
 		c.add(fmt.Sprintf("is %v, which is only %d MiB of warren:memoryLimit. An idle node uses almost that "+
-			"much, and would block publishers", share, int64(share*limit)>>20),
+			"much, and would block publishers", watermark, int64(watermark*limit)>>20),
 			fmt.Sprintf("raise either setting so that their product is at least %d MiB", MinWatermarkBytes>>20))
 	}
 }

@@ -84,8 +84,8 @@ func checkRuleFiles(c checker, files []string) {
 // checkTargets validates the addresses in monitoring.targets, each of which must be a host and a port.
 func checkTargets(c checker, targets []string) {
 	for i, target := range targets {
-		host, text, err := net.SplitHostPort(target)
-		port, _ := strconv.Atoi(text) // An invalid number yields 0, which is rejected below.
+		host, portText, err := net.SplitHostPort(target)
+		port, _ := strconv.Atoi(portText) // An invalid number yields 0, which is rejected below.
 		if err != nil || host == "" || strings.Contains(host, "/") || port < 1 || port > maxPort {
 			c.index(i).invalid(target,
 				"use a host and port that Prometheus can reach, such as orders.example.com:9100")

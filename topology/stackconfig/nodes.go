@@ -23,12 +23,12 @@ const (
 	// single disc node would be a single point of failure, because RAM nodes load all their metadata from the
 	// disc nodes.
 	minDiscNodes = 2
-	// maxHostName is the maximum length of a label in a host name (RFC 1035).
-	maxHostName = 63
+	// maxHostNameLength is the maximum length of a label in a host name (RFC 1035).
+	maxHostNameLength = 63
 )
 
-// nodePattern matches a single label of a host name, which also becomes part of the Erlang node name.
-var nodePattern = regexp.MustCompile(`^[a-z]([a-z0-9-]*[a-z0-9])?$`)
+// hostLabelPattern matches a single label of a host name, which also becomes part of the Erlang node name.
+var hostLabelPattern = regexp.MustCompile(`^[a-z]([a-z0-9-]*[a-z0-9])?$`)
 
 // reservedNames maps the host names that nodes must not use to a description of what already uses them.
 var reservedNames = map[string]string{
@@ -66,21 +66,21 @@ func checkNodes(c checker, config topology.NodesConfig) {
 		c.add(fmt.Sprintf("specifies %s, but a cluster of fewer than %d loses its majority when a node fails",
 			english.Plural(n, "node"), minNodes), fmt.Sprintf("use an odd number of at least %d", minNodes))
 	}
-	names := map[string]int{}
+	firstIndexByName := map[string]int{}
 	for i, n := range c.Nodes {
-		node := c.index(i)
-		checkUnique(node.field("name"), names, i, n.Name, "give every node its own name")
-		checkNodeName(node.field("name"), n)
-		oneOf(topology.Disc, topology.RAM)(node.field("type"), n.Type)
+		nodeChecker := c.index(i)
+		checkUnique(nodeChecker.field("name"), firstIndexByName, i, n.Name, "give every node its own name")
+		checkNodeName(nodeChecker.field("name"), n)
+		oneOf(topology.Disc, topology.RAM)(nodeChecker.field("type"), n.Type)
 	}
 	// A node is pinned if its entry in warren:nodes names the host that it must run on.
-	pins := map[string]int{}
+	firstIndexByHost := map[string]int{}
 	for i, n := range config.List {
-		node := c.index(i)
-		standardPortOnHosts(topology.AMQPPort)(node.field("amqpPort"), n.AMQPPort)
-		standardPortOnHosts(topology.ManagementPort)(node.field("managementPort"), n.ManagementPort)
-		checkPinnedHost(node.field("host"), n.Host)
-		checkUnique(node.field("host"), pins, i, n.Host, "pin each node to a different host")
+		nodeChecker := c.index(i)
+		standardPortOnHosts(topology.AMQPPort)(nodeChecker.field("amqpPort"), n.AMQPPort)
+		standardPortOnHosts(topology.ManagementPort)(nodeChecker.field("managementPort"), n.ManagementPort)
+		checkPinnedHost(nodeChecker.field("host"), n.Host)
+		checkUnique(nodeChecker.field("host"), firstIndexByHost, i, n.Host, "pin each node to a different host")
 	}
 }
 
@@ -99,14 +99,14 @@ const nameRemedy = "use lower-case letters, digits and '-', starting with a lett
 // checkNodeName validates a node's name, which is used as a host name and as part of other names.
 func checkNodeName(c checker, n topology.Node) {
 	prefix := "is " + quoted(n.Name)
-	if !nodePattern.MatchString(n.Name) {
+	if !hostLabelPattern.MatchString(n.Name) {
 		c.add(prefix+", which is not a valid host name", nameRemedy)
 		return
 	}
-	if host := topology.JoinJobHost(n); len(host) > maxHostName {
+	if host := topology.JoinJobHost(n); len(host) > maxHostNameLength {
 		c.add(fmt.Sprintf("has %d characters, so the derived host name %s would have %d", len(n.Name), host,
 			len(host)),
-			fmt.Sprintf("use at most %d characters", maxHostName-len(host)+len(n.Name)))
+			fmt.Sprintf("use at most %d characters", maxHostNameLength-len(host)+len(n.Name)))
 	}
 	if usedBy, reserved := reservedNames[n.Name]; reserved {
 		c.add(prefix+", the name of "+usedBy, "use another name")

@@ -14,7 +14,7 @@ import (
 // Whatever node names New accepts, the stack must not have two hosts, two containers, two volumes or two
 // HAProxy servers with the same name, and all host names must be valid.
 func TestAcceptedNamesNeverCollide(t *testing.T) {
-	name := rapid.OneOf(
+	nameGenerator := rapid.OneOf(
 		// Warren derives other names by adding suffixes to a node's name. The first pattern often yields a pair
 		// such as "a" and "a-join", which could collide. The others yield ordinary names, names that Warren
 		// itself uses, and names near the length limit of a host name.
@@ -25,7 +25,7 @@ func TestAcceptedNamesNeverCollide(t *testing.T) {
 	)
 	rapid.Check(t, func(t *rapid.T) {
 		var config topology.Config
-		for _, n := range rapid.SliceOfNDistinct(name, 3, 5, rapid.ID).Draw(t, "names") {
+		for _, n := range rapid.SliceOfNDistinct(nameGenerator, 3, 5, rapid.ID).Draw(t, "names") {
 			config.Nodes.List = append(config.Nodes.List, topology.Node{Name: n})
 		}
 		c, err := New("dev", config)

@@ -105,13 +105,13 @@ func criticalZones(c *topology.Cluster) []string {
 func criticalZonesAmong(hosts []topology.Host, assignments []string) []string {
 	var critical []string
 	for _, zone := range zonesOf(hosts) {
-		lost := 0
+		membersInZone := 0
 		for _, h := range hosts {
 			if h.Zone == zone && slices.Contains(assignments, h.Name) {
-				lost++
+				membersInZone++
 			}
 		}
-		if 2*(len(assignments)-lost) <= len(assignments) {
+		if 2*(len(assignments)-membersInZone) <= len(assignments) {
 			critical = append(critical, zone)
 		}
 	}

@@ -63,19 +63,19 @@ func TestSpreadProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		hosts := hostsInZones(rapid.SliceOfN(rapid.SampledFrom([]string{"a", "b", "c"}), 3, 9).Draw(t, "zones")...)
 		assignments := spread(hosts, make([]string, rapid.IntRange(1, len(hosts)).Draw(t, "members")))
-		members := map[string]int{}
+		membersPerZone := map[string]int{}
 		seen := map[string]bool{}
 		for _, hostName := range assignments {
 			i := slices.IndexFunc(hosts, func(h topology.Host) bool { return h.Name == hostName })
 			assert.GreaterOrEqual(t, i, 0)
 			assert.False(t, seen[hostName], "two members are on %s", hostName)
 			seen[hostName] = true
-			members[hosts[i].Zone]++
+			membersPerZone[hosts[i].Zone]++
 		}
 		for _, h := range hosts {
-			for zone, n := range members {
+			for zone, n := range membersPerZone {
 				if !seen[h.Name] {
-					assert.LessOrEqual(t, n, members[h.Zone]+1,
+					assert.LessOrEqual(t, n, membersPerZone[h.Zone]+1,
 						"zone %s has too many members compared with zone %s, where %s is free", zone,
 						h.Zone, h.Name)
 				}

@@ -118,9 +118,9 @@ func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 
 		// The watermark must leave enough memory for an idle node. Without a memory limit, the watermarks of all
 		// nodes together must not exceed 75 % of the machine's memory.
-		memory := c.MemoryHighWatermark * float64(c.MemoryLimit.Bytes())
-		share := c.MemoryHighWatermark * float64(len(c.Nodes))
-		require.True(t, memory >= 192<<20 || c.MemoryLimit.Bytes() == 0 && share <= 0.75)
+		watermarkBytes := c.MemoryHighWatermark * float64(c.MemoryLimit.Bytes())
+		totalMemoryShare := c.MemoryHighWatermark * float64(len(c.Nodes))
+		require.True(t, watermarkBytes >= 192<<20 || c.MemoryLimit.Bytes() == 0 && totalMemoryShare <= 0.75)
 		// The number of open files must stay within the kernel's limit.
 		require.LessOrEqual(t, c.OpenFiles(), 1<<20)
 		// Each node appears in haproxy.cfg under two distinct names, as a regular server and as a backup server.

@@ -32,7 +32,7 @@ func confProblems(lines string, rendered map[string]string, ports map[int]string
 		}
 		value, isRendered := rendered[s.Canonical]
 		changesValue := !isRendered || value != s.Value
-		r, reserved := reservedKey(s.Canonical)
+		r, reserved := reservationForConfKey(s.Canonical)
 		portPurpose, taken := ports[listenerPort(s)]
 		first, isDuplicate := firstLine[s.Canonical]
 		switch {
@@ -100,7 +100,7 @@ func AnnotateConfError(c *topology.Cluster, message string) string {
 	settings, _ := parseConf(c.RabbitMQConf)
 	var lines strings.Builder
 	for _, s := range settings {
-		if s.Value != "" && secretSetting.MatchString(s.Canonical+"="+s.Value) {
+		if s.Value != "" && secretSettingPattern.MatchString(s.Canonical+"="+s.Value) {
 			message = strings.ReplaceAll(message, s.Value, "(hidden)")
 			s.Value = "(hidden)"
 		}
@@ -114,8 +114,9 @@ func AnnotateConfError(c *topology.Cluster, message string) string {
 	return message + lines.String()
 }
 
-// secretSetting matches key=value if the key refers to a secret, or if the value is a URL with credentials.
-var secretSetting = regexp.MustCompile(`^[^=]*(pass|password|passphrase|secret|token|_key)=|://[^/]*@`)
+// secretSettingPattern matches key=value if the key refers to a secret, or if the value is a URL with
+// credentials.
+var secretSettingPattern = regexp.MustCompile(`^[^=]*(pass|password|passphrase|secret|token|_key)=|://[^/]*@`)
 
 // portsInUse maps the ports that are in use inside a node's container to their purposes.
 func portsInUse(c *topology.Cluster) map[int]string {
@@ -141,16 +142,16 @@ type confSetting struct {
 	Key, Canonical, Value string
 }
 
-// settingLine splits a line into its key and its value in the same way as RabbitMQ's parser (conf_parse.peg
-// in cuttlefish). The words of a key may contain letters, digits, '-', '_' and escaped dots. Only spaces
-// and tabs count as white space.
-var settingLine = regexp.MustCompile(`^[ \t]*(` + keyWordPattern + `(?:\.` + keyWordPattern + `)*)[ \t]*=[ \t]*(.*)$`)
+// settingLinePattern splits a line into its key and its value in the same way as RabbitMQ's parser
+// (conf_parse.peg in cuttlefish). The words of a key may contain letters, digits, '-', '_' and escaped
+// dots. Only spaces and tabs count as white space.
+var settingLinePattern = regexp.MustCompile(`^[ \t]*(` + keyWordPattern + `(?:\.` + keyWordPattern + `)*)[ \t]*=[ \t]*(.*)$`)
 
 // keyWordPattern matches one of the dot-separated words of a key.
 const keyWordPattern = `(?:\\\.|[A-Za-z0-9_-])+`
 
-// includeLine matches a directive that includes another file.
-var includeLine = regexp.MustCompile(`^[ \t]*include[ \t]`)
+// includeLinePattern matches a directive that includes another file.
+var includeLinePattern = regexp.MustCompile(`^[ \t]*include[ \t]`)
 
 // parseConf returns the settings in rabbitmq.conf text. It parses each line independently of the previous
 // lines, so that a reserved setting cannot escape validation by appearing to be part of a multi-line value.
@@ -159,7 +160,7 @@ var includeLine = regexp.MustCompile(`^[ \t]*include[ \t]`)
 func parseConf(text string) (settings []confSetting, problems topology.Problems) {
 	for number, line := range numberedLines(text) {
 		content := strings.Trim(line, " \t")
-		parts := settingLine.FindStringSubmatch(line)
+		parts := settingLinePattern.FindStringSubmatch(line)
 		key := ""
 		if parts != nil {
 			key = parts[1]
@@ -177,7 +178,7 @@ func parseConf(text string) (settings []confSetting, problems topology.Problems)
 			report("is not valid UTF-8")
 		case strings.ContainsFunc(line, isControl):
 			report("contains a control character")
-		case includeLine.MatchString(line) && parts == nil:
+		case includeLinePattern.MatchString(line) && parts == nil:
 			report("includes a file whose settings cannot be validated")
 		case parts == nil:
 			report("is not a setting")

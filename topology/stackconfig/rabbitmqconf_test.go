@@ -56,8 +56,8 @@ func TestReservedKeysCannotBeDisguised(t *testing.T) {
 		}
 		conf := render.RabbitMQConf(cluster, cluster.Nodes[0])
 		require.Contains(t, conf, strings.TrimSpace(text))
-		for _, quotes := range []bool{false, true} { // RabbitMQ accepts quoted values since 4.0.
-			keys, ok := parseLikeRabbitMQ(conf, quotes)
+		for _, allowQuotes := range []bool{false, true} { // RabbitMQ accepts quoted values since 4.0.
+			keys, ok := parseLikeRabbitMQ(conf, allowQuotes)
 			require.True(t, ok, "%q", conf)
 			for i := range keys {
 				keys[i] = strings.ToLower(keys[i])
@@ -243,7 +243,7 @@ func TestReservedAndMalformedLinesAreRefused(t *testing.T) {
 		assert.Contains(t, confProblemsText(r.lines), r.want, "%q", r.lines)
 	}
 	for _, r := range reservations {
-		for _, key := range r.keys {
+		for _, key := range r.confKeys {
 			assert.Contains(t, confProblemsText(key+" = x"), r.effect, key)
 		}
 	}

@@ -245,7 +245,7 @@ func checkPorts(c checker, ports topology.PortsConfig) {
 	var reserved []int // The ports that the nodes use in a multi-host stack.
 	remedy := "change one of the base ports (node i, counting from 0, uses the base port + i)"
 	purposesByPort := map[int][]string{}
-	publish := func(port int, purpose string) {
+	recordPort := func(port int, purpose string) {
 		switch {
 		case port < 1 || port > maxPort:
 			c.add(fmt.Sprintf("assigns %s port %d", purpose, port), fmt.Sprintf("use ports from 1 to %d", maxPort))
@@ -259,9 +259,9 @@ func checkPorts(c checker, ports topology.PortsConfig) {
 	nodes := c.Nodes
 	// In a multi-host stack, all nodes publish the same ports, so one placeholder node stands for all of them.
 	if c.HasHosts() {
-		_, metrics := topology.MetricsPorts(c.HasTLS())
-		reserved = append(c.HostPorts(), topology.AMQPPort, topology.ManagementPort,
-			topology.BalancerMetricsPort, metrics)
+		_, metricsPort := topology.MetricsPorts(c.HasTLS())
+		reserved = append(c.InterHostPorts(), topology.AMQPPort, topology.ManagementPort,
+			topology.BalancerMetricsPort, metricsPort)
 		remedy = "use different ports"
 		nodes = []topology.Node{
 			{Name: "the nodes", AMQPPort: topology.AMQPPort, ManagementPort: topology.ManagementPort},
@@ -271,22 +271,22 @@ func checkPorts(c checker, ports topology.PortsConfig) {
 		for _, p := range c.ClientPorts(n) {
 			// In a multi-host stack, skip the AMQP and management ports, which are already reserved.
 			if !c.HasHosts() || p.ContainerPort != topology.AMQPPort && p.ContainerPort != topology.ManagementPort {
-				publish(p.HostPort, p.Purpose+" of "+n.Name)
+				recordPort(p.HostPort, p.Purpose+" of "+n.Name)
 			}
 		}
 	}
 	for _, p := range c.LoadBalancerPorts() {
-		publish(p.HostPort, p.Purpose+" of the load balancer")
+		recordPort(p.HostPort, p.Purpose+" of the load balancer")
 	}
 	if c.HasPrometheus() {
-		publish(ports.Prometheus, "Prometheus")
-		publish(ports.Alertmanager, "Alertmanager")
+		recordPort(ports.Prometheus, "Prometheus")
+		recordPort(ports.Alertmanager, "Alertmanager")
 	}
 	if len(c.Monitors()) > 1 {
-		publish(topology.AlertmanagerClusterPort, "the cluster of the Alertmanagers")
+		recordPort(topology.AlertmanagerClusterPort, "the cluster of the Alertmanagers")
 	}
 	if c.HasGrafana() {
-		publish(ports.Grafana, "Grafana")
+		recordPort(ports.Grafana, "Grafana")
 	}
 
 	for _, port := range slices.Sorted(maps.Keys(purposesByPort)) {

@@ -50,8 +50,8 @@ func TestPartitionHandlingDefaultsToAutohealWhereSupported(t *testing.T) {
 // rawSettings is a configuration in the form in which Pulumi stores it.
 type rawSettings = map[string]string
 
-// nodesNamed returns a configuration with three nodes, the last of which has the given name.
-func nodesNamed(name string) rawSettings {
+// withThirdNodeNamed returns a configuration with three nodes, the last of which has the given name.
+func withThirdNodeNamed(name string) rawSettings {
 	return rawSettings{"nodes": fmt.Sprintf(`[{"name":"a"},{"name":"b"},{"name":%q}]`, name)}
 }
 
@@ -284,31 +284,32 @@ var invalidConfigs = map[string]struct {
 		"from 16 to 520192",
 	},
 	"the load balancer's name": {
-		nodesNamed("haproxy"), "nodes[2].name",
+		withThirdNodeNamed("haproxy"), "nodes[2].name",
 		"the name of the load balancer",
 	},
 	"the config job's name": {
-		nodesNamed("haproxy-config"), "nodes[2].name",
+		withThirdNodeNamed("haproxy-config"), "nodes[2].name",
 		"installs HAProxy's configuration",
 	},
-	"the reconcile job's name": {nodesNamed("reconcile"), "nodes[2].name", "the name of the reconcile job"},
+	"the reconcile job's name": {withThirdNodeNamed("reconcile"), "nodes[2].name",
+		"the name of the reconcile job"},
 	"the loopback interface": {
-		nodesNamed("localhost"), "nodes[2].name",
+		withThirdNodeNamed("localhost"), "nodes[2].name",
 		"the name of the machine itself",
 	},
-	"a name of /etc/hosts": {nodesNamed("ip6-allnodes"), "nodes[2].name", "multicast"},
+	"a name of /etc/hosts": {withThirdNodeNamed("ip6-allnodes"), "nodes[2].name", "multicast"},
 	"a join job's name": {
-		nodesNamed("a-join"), "nodes[2].name",
+		withThirdNodeNamed("a-join"), "nodes[2].name",
 		"-join is reserved for join jobs",
 	},
-	"a volume's name":         {nodesNamed("x-data"), "nodes[2].name", "-data is reserved for volumes"},
-	"a server of haproxy.cfg": {nodesNamed("a-minority"), "nodes[2].name", "servers in haproxy.cfg"},
+	"a volume's name":         {withThirdNodeNamed("x-data"), "nodes[2].name", "-data is reserved for volumes"},
+	"a server of haproxy.cfg": {withThirdNodeNamed("a-minority"), "nodes[2].name", "servers in haproxy.cfg"},
 	// A host name has at most 63 characters, and the name of the node's join job adds "-join".
 	"a name too long for a job": {
-		nodesNamed(strings.Repeat("x", 59)), "nodes[2].name",
+		withThirdNodeNamed(strings.Repeat("x", 59)), "nodes[2].name",
 		"use at most 58 characters",
 	},
-	"a name that ends with a dash": {nodesNamed("rabbit-"), "nodes[2].name", "not a valid host name"},
+	"a name that ends with a dash": {withThirdNodeNamed("rabbit-"), "nodes[2].name", "not a valid host name"},
 	"unknown log level":            {rawSettings{"logLevel": "warn"}, "logLevel", `did you mean "warning"?`},
 	"guest":                        {rawSettings{"username": "guest"}, "username", "use another name"},
 	"the agent's user name": {

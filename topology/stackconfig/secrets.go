@@ -92,10 +92,10 @@ func ValidateReceivers(text string) error {
 		return parseError(err)
 	}
 
-	for _, part := range slices.Sorted(maps.Keys(sections)) {
-		if !slices.Contains(allowedSections, part) {
-			add(fmt.Sprintf("contains %s, which is not an allowed section", strconv.Quote(part)), "remove it"+
-				suggest.DidYouMean(part, allowedSections))
+	for _, section := range slices.Sorted(maps.Keys(sections)) {
+		if !slices.Contains(allowedSections, section) {
+			add(fmt.Sprintf("contains %s, which is not an allowed section", strconv.Quote(section)), "remove it"+
+				suggest.DidYouMean(section, allowedSections))
 		}
 	}
 

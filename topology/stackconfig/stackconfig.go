@@ -136,8 +136,9 @@ func derive(c *topology.Cluster) {
 	if c.LogDriver == defaultLogDriver && len(c.LogOptions) == 0 {
 		c.LogOptions = map[string]string{"max-size": "10m", "max-file": "3"}
 	}
-	disk := max(smallestDefaultDiskFreeLimit, int64(diskPerMemory*float64(c.MemoryLimit.Bytes())))
-	c.DiskFreeLimit = cmp.Or(c.DiskFreeLimit, topology.Size(strconv.FormatInt(disk, 10)))
+	defaultDiskFreeLimit := max(smallestDefaultDiskFreeLimit,
+		int64(diskPerMemory*float64(c.MemoryLimit.Bytes())))
+	c.DiskFreeLimit = cmp.Or(c.DiskFreeLimit, topology.Size(strconv.FormatInt(defaultDiskFreeLimit, 10)))
 
 	p := &c.Ports
 	p.LoadBalancerAMQPTLS = cmp.Or(p.LoadBalancerAMQPTLS, p.LoadBalancerAMQP+p.TLSOffset)

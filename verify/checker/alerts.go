@@ -14,14 +14,14 @@ import (
 // RequiredAlert is an alert that must fire during a fault.
 type RequiredAlert struct {
 	Alert string
-	// Or lists alternative alerts, any of which satisfies the requirement.
-	Or []string
+	// Alternatives lists alternative alerts, any of which satisfies the requirement.
+	Alternatives []string
 	// Within is the deadline for the alert, measured from when the fault took effect.
 	Within time.Duration
 }
 
 // names returns the alert and its alternatives.
-func (r RequiredAlert) names() []string { return append([]string{r.Alert}, r.Or...) }
+func (r RequiredAlert) names() []string { return append([]string{r.Alert}, r.Alternatives...) }
 
 // earliest returns whichever of the alert and its alternatives fired first, and whether any of them fired.
 // firstFired maps each alert to the time at which it first fired.

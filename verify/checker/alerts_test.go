@@ -15,9 +15,9 @@ import (
 
 const sec = time.Second
 
-// historyWithAlertFault returns the history of a 120 s run with a single fault of the given name, which is
+// historyWithSingleFault returns the history of a 120 s run with a single fault of the given name, which is
 // in effect from 10 s to 100 s. The history contains no alerts.
-func historyWithAlertFault(name string) history.History {
+func historyWithSingleFault(name string) history.History {
 	return history.History{
 		Traffic: history.Span{To: 120 * sec},
 		Faults: []history.FaultWindow{{Fault: name, Begun: 9 * sec, Injected: 10 * sec, Healing: 100 * sec,
@@ -70,7 +70,7 @@ func TestCheckAlerts(t *testing.T) {
 			nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, violations := CheckAlerts(historyWithAlertFault(tc.fault), tc.fired, expected)
+			_, violations := CheckAlerts(historyWithSingleFault(tc.fault), tc.fired, expected)
 			assert.Equal(t, tc.want, violationKinds(violations))
 		})
 	}
@@ -79,14 +79,14 @@ func TestCheckAlerts(t *testing.T) {
 // A broken alerting rule that is always true starts firing before the first fault. Such early alerts are
 // normally ignored, but they must fail a run whose only fault is history.Nothing, which does nothing.
 func TestAnyAlertFailsARunWithoutFaults(t *testing.T) {
-	h := historyWithAlertFault(history.Nothing)
+	h := historyWithSingleFault(history.Nothing)
 	alwaysFiring := []FiredAlert{fires("NodeDown", 0, 120*sec)}
 	outcomes, violations := CheckAlerts(h, alwaysFiring, nil)
 	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
 	// The fields are the fault, the alert, the time until it fired, whether it fired, and its deadline.
 	assert.Equal(t, []AlertOutcome{{history.Nothing, "NodeDown", 0, true, 0}}, outcomes)
 	// Put a real fault before the harmless one. The early alert is now ignored.
-	h.Faults = append(historyWithAlertFault("broken").Faults, h.Faults...)
+	h.Faults = append(historyWithSingleFault("broken").Faults, h.Faults...)
 	_, violations = CheckAlerts(h, alwaysFiring,
 		map[string]AlertExpectation{"broken": {May: []string{"NodeDown"}}})
 	assert.Empty(t, violations, "the alert is not attributed to a harmless fault that follows a real one")
@@ -94,17 +94,18 @@ func TestAnyAlertFailsARunWithoutFaults(t *testing.T) {
 
 func TestAlternativeAlertSatisfiesRequirement(t *testing.T) {
 	expected := map[string]AlertExpectation{
-		"broken": {Must: []RequiredAlert{{Alert: "NodeDown", Or: []string{"ServerDown"}, Within: 60 * sec}}},
+		"broken": {Must: []RequiredAlert{{Alert: "NodeDown", Alternatives: []string{"ServerDown"},
+			Within: 60 * sec}}},
 	}
 	fired := []FiredAlert{fires("ServerDown", 40*sec, 99*sec), fires("NodeDown", 90*sec, 99*sec)}
 	assert.True(t, expected["broken"].SatisfiedBy(fired[:1]))
-	outcomes, violations := CheckAlerts(historyWithAlertFault("broken"), fired, expected)
+	outcomes, violations := CheckAlerts(historyWithSingleFault("broken"), fired, expected)
 	assert.Empty(t, violations)
 	// The fields are the fault, the alert, the time until it fired, whether it fired, and its deadline.
 	assert.Equal(t, []AlertOutcome{
 		{"broken", "ServerDown", 30 * sec, true, 60 * sec}, {"broken", "NodeDown", 80 * sec, true, 0},
 	}, outcomes)
-	_, violations = CheckAlerts(historyWithAlertFault("broken"), nil, expected)
+	_, violations = CheckAlerts(historyWithSingleFault("broken"), nil, expected)
 	assert.Contains(t, violations[0].Text, "NodeDown or ServerDown did not fire")
 }
 
@@ -112,7 +113,7 @@ func TestAlternativeAlertSatisfiesRequirement(t *testing.T) {
 // for two minutes, so it is not a false alarm on a machine where a restart takes longer than that.
 func TestSlowMachinesGetMoreTime(t *testing.T) {
 	expected := map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)}
-	h := historyWithAlertFault("broken")
+	h := historyWithSingleFault("broken")
 	// check evaluates the alerts on a machine on which a node takes the given time to restart. Deadlines apply
 	// unchanged if a restart takes 15 s, and are doubled if it takes 30 s.
 	check := func(restart time.Duration, fired ...FiredAlert) []Kind {
@@ -129,7 +130,7 @@ func TestSlowMachinesGetMoreTime(t *testing.T) {
 }
 
 func TestAWorkloadExplainsItsOwnAlerts(t *testing.T) {
-	h := historyWithAlertFault("harmless")
+	h := historyWithSingleFault("harmless")
 	fired := []FiredAlert{fires("DeadLetters", 50*sec, 60*sec)}
 	_, violations := CheckAlerts(h, fired, nil)
 	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
@@ -139,7 +140,7 @@ func TestAWorkloadExplainsItsOwnAlerts(t *testing.T) {
 }
 
 func TestAFaultThatNeverTookEffectRequiresNoAlerts(t *testing.T) {
-	h := historyWithAlertFault("broken")
+	h := historyWithSingleFault("broken")
 	h.Faults[0].Injected = 0
 	outcomes, violations := CheckAlerts(h, nil,
 		map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)})
@@ -148,7 +149,7 @@ func TestAFaultThatNeverTookEffectRequiresNoAlerts(t *testing.T) {
 }
 
 func TestAlertOutcomesAreTimedFromTheInjection(t *testing.T) {
-	outcomes, _ := CheckAlerts(historyWithAlertFault("broken"),
+	outcomes, _ := CheckAlerts(historyWithSingleFault("broken"),
 		[]FiredAlert{fires("NodeDown", 90*sec, 95*sec), fires("NoMajority", 35*sec, 100*sec)},
 		map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec, "NodeDown")})
 	// The fields are the fault, the alert, the time until it fired, whether it fired, and its deadline.

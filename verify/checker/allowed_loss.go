@@ -45,13 +45,13 @@ func unexplainedLosses(h history.History, g Guarantee, lossyFaults []lossyFault)
 	if !h.Drained {
 		return lost
 	}
-	delivered := finishedMessages(h)
+	finished := finishedMessages(h)
 	explainsLoss := lossyFault.explainsUnreplicatedLoss
 	if g.Unsynced {
-		explainsLoss = streamLossExplainer(h, delivered)
+		explainsLoss = streamLossExplainer(h, finished)
 	}
 	for _, p := range h.Publishes {
-		if p.Outcome == history.Confirmed && !delivered[p.ID] &&
+		if p.Outcome == history.Confirmed && !finished[p.ID] &&
 			!slices.ContainsFunc(lossyFaults, func(f lossyFault) bool { return explainsLoss(f, p) }) {
 			lost.add(p.ID)
 		}
@@ -81,7 +81,7 @@ func (f lossyFault) explainsUnreplicatedLoss(p history.Publish) bool {
 // messages that were published after the power failure. That cannot happen on the history.Stored path, whose
 // stream is read from the beginning.
 func streamLossExplainer(
-	h history.History, delivered map[string]bool,
+	h history.History, finished map[string]bool,
 ) func(lossyFault, history.Publish) bool {
 	// successorConfirmedAt maps a message ID to the time at which the next delivered message from the same
 	// producer was confirmed.
@@ -91,7 +91,7 @@ func streamLossExplainer(
 		if confirmedAt, ok := nextConfirmByProducer[p.Producer]; ok {
 			successorConfirmedAt[p.ID] = confirmedAt
 		}
-		if p.Outcome == history.Confirmed && delivered[p.ID] {
+		if p.Outcome == history.Confirmed && finished[p.ID] {
 			nextConfirmByProducer[p.Producer] = p.Done
 		}
 	}

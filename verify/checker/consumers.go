@@ -200,12 +200,12 @@ func checkOffsets(h history.History) []Violation {
 	for _, p := range h.Publishes {
 		// fewest estimates how many copies of the message the stream contains. It is the smallest number of
 		// deliveries to any consumer, but at least 1.
-		fewest := math.MaxInt
+		fewestDeliveries := math.MaxInt
 		for consumer := range connectionChanges {
-			fewest = min(fewest, max(1, deliveryCounts[receipt{p.ID, consumer}]))
+			fewestDeliveries = min(fewestDeliveries, max(1, deliveryCounts[receipt{p.ID, consumer}]))
 		}
 		for consumer := range connectionChanges {
-			if deliveryCounts[receipt{p.ID, consumer}] > fewest {
+			if deliveryCounts[receipt{p.ID, consumer}] > fewestDeliveries {
 				messages := repeats[consumer]
 				messages.add(p.ID)
 				repeats[consumer] = messages

@@ -114,7 +114,7 @@ var declarationModel = (&porcupine.NondeterministicModel{
 		current := state.(string)
 		call := input.(modelCall)
 		var nextStates []any
-		if valid, next := step(current, call.Declaration, output.(history.Answer)); valid {
+		if valid, next := applyCall(current, call.Declaration, output.(history.Answer)); valid {
 			nextStates = append(nextStates, next)
 		}
 		if call.mayBeIgnored {
@@ -124,8 +124,8 @@ var declarationModel = (&porcupine.NondeterministicModel{
 	},
 }).ToModel()
 
-// step reports whether a response to a call is valid in the current state, and returns the next state.
-func step(current string, call history.Declaration, answer history.Answer) (valid bool, next string) {
+// applyCall reports whether a response to a call is valid in the current state, and returns the next state.
+func applyCall(current string, call history.Declaration, answer history.Answer) (valid bool, next string) {
 	exists := current != ""
 	succeeded := answer == history.Done
 	unanswered := answer == history.NoAnswer

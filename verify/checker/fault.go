@@ -11,16 +11,16 @@ import (
 
 // measureFault measures the outages caused by the fault h.Faults[i]. All outages from the start of the
 // fault until the start of the next fault are attributed to it.
-func measureFault(h history.History, s serviceGaps, i int) FaultResult {
+func measureFault(h history.History, gaps serviceGaps, i int) FaultResult {
 	result := FaultResult{
 		FaultWindow: h.Faults[i],
 		Confirms:    map[string]time.Duration{},
 		Deliveries:  map[string]time.Duration{},
 	}
 	span := attributedSpan(h, result.FaultWindow)
-	for path := range s.confirms {
-		result.Confirms[path] = longestWithin(s.confirms[path], span)
-		result.Deliveries[path] = longestWithin(s.deliveries[path], span)
+	for path := range gaps.confirms {
+		result.Confirms[path] = longestOverlapping(gaps.confirms[path], span)
+		result.Deliveries[path] = longestOverlapping(gaps.deliveries[path], span)
 	}
 	if g, _ := GuaranteeOf(h.Workload); g.PerQueueLimits {
 		result.QueuePause = LongestPause(h, span)
@@ -37,9 +37,9 @@ func attributedSpan(h history.History, f history.FaultWindow) history.Span {
 	return history.Span{From: f.Begun, To: h.Traffic.To}
 }
 
-// longestWithin returns the length of the longest gap that overlaps the span, including any part of that
+// longestOverlapping returns the length of the longest gap that overlaps the span, including any part of that
 // gap that lies outside the span.
-func longestWithin(gaps []history.Span, span history.Span) time.Duration {
+func longestOverlapping(gaps []history.Span, span history.Span) time.Duration {
 	var longest time.Duration
 	for _, g := range gaps {
 		if g.Overlaps(span) {

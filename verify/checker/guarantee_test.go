@@ -274,8 +274,8 @@ func TestPowerLossDoesNotExplainEarlierLoss(t *testing.T) {
 	}
 
 	h := addBacklog(withFault(workloadHistory("stream"), "all-power-lost"), false)
-	stored := h.Publishes[len(h.Publishes)-2].ID
-	h.Deliveries = slices.DeleteFunc(h.Deliveries, func(d history.Delivery) bool { return d.ID == stored })
+	lostStoredID := h.Publishes[len(h.Publishes)-2].ID
+	h.Deliveries = slices.DeleteFunc(h.Deliveries, func(d history.Delivery) bool { return d.ID == lostStoredID })
 	assert.Equal(t, []Kind{Lost}, kinds(Check(h, expectations)), "a later stored message survived")
 }
 

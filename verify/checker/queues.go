@@ -14,9 +14,9 @@ const (
 	PlainConfirmTimeout = 10 * time.Second
 	// RateWindow is the period over which the confirm rate is measured before and after the faults.
 	RateWindow = 10 * time.Second
-	// minRecoveredRate is the lowest acceptable confirm rate at the end of a run, as a fraction of the rate
+	// minRecoveredFraction is the lowest acceptable confirm rate at the end of a run, as a fraction of the rate
 	// before the first fault.
-	minRecoveredRate = 0.8
+	minRecoveredFraction = 0.8
 )
 
 // queuePauses returns the longest pause of each queue, among the pauses that overlap the span within. A
@@ -85,7 +85,7 @@ func checkRecovery(h history.History) []Violation {
 	faultStart := h.Faults[0].Begun
 	before := min(rate(faultStart, RateWindow), rate(faultStart, max(RateWindow, faultStart-h.Traffic.From)))
 	after := rate(h.Traffic.To, RateWindow)
-	if after >= minRecoveredRate*before {
+	if after >= minRecoveredFraction*before {
 		return nil
 	}
 	return []Violation{{Kind: NotRecovered, Text: fmt.Sprintf(

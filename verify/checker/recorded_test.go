@@ -14,9 +14,9 @@ import (
 	"warren/verify/history"
 )
 
-// record is a directory of reports written by TestWorkloads (see WARREN_TEST_REPORT). If it is set, the
+// reportsDir is a directory of reports written by TestWorkloads (see WARREN_TEST_REPORT). If it is set, the
 // histories in testdata are regenerated from these reports.
-var record = flag.String("record", "", "regenerate testdata from the reports in this `directory`")
+var reportsDir = flag.String("record", "", "regenerate testdata from the reports in this `directory`")
 
 // maxRecordedMessages is the approximate number of messages from each run that are kept in testdata.
 const maxRecordedMessages = 600
@@ -49,8 +49,8 @@ func downsample(h history.History) history.History {
 // workload under the "leader-killed" fault.
 func TestRecordedHistories(t *testing.T) {
 	const dir = "testdata"
-	if *record != "" {
-		reports, err := filepath.Glob(filepath.Join(*record, "*", "history.jsonl.gz"))
+	if *reportsDir != "" {
+		reports, err := filepath.Glob(filepath.Join(*reportsDir, "*", "history.jsonl.gz"))
 		require.NoError(t, err)
 		for _, file := range reports {
 			h, err := history.Load(file)

@@ -18,7 +18,7 @@ import (
 // The script in HAProxy's container starts a sleep process every second. Only a new haproxy process proves
 // that a reload has happened.
 func TestReloadIsDetectedByNewHAProxyProcess(t *testing.T) {
-	var listCalls, workers atomic.Int64
+	var listCalls, reloads atomic.Int64
 	reloadWorks := true
 	engine := enginetest.Fake{
 		Handlers: map[string]http.HandlerFunc{
@@ -26,13 +26,13 @@ func TestReloadIsDetectedByNewHAProxyProcess(t *testing.T) {
 				assert.Equal(t, "-eo pid,comm", r.URL.Query().Get("ps_args"))
 				// The PID of the HAProxy worker changes with each reload. The PID of sleep changes with each listing.
 				fmt.Fprintf(w, `{"Titles": ["PID", "COMMAND"], "Processes": [["1", "sh"], ["7", "haproxy"], `+
-					`["%d", "haproxy"], ["%d", "sleep"]]}`, 1000+workers.Load(), 2000+listCalls.Add(1))
+					`["%d", "haproxy"], ["%d", "sleep"]]}`, 1000+reloads.Load(), 2000+listCalls.Add(1))
 			},
 		},
 		Run: func(command []string) (string, int) {
 			assert.Equal(t, []string{"sh", "-c", reloadScript}, command)
 			if reloadWorks {
-				workers.Add(1)
+				reloads.Add(1)
 			}
 			return "", 0
 		},

@@ -23,15 +23,15 @@ import (
 const (
 	// clockLibrary is the path of libfaketime.
 	clockLibrary = "/usr/local/lib/warren-clock.so"
-	// clockSetting is the file that contains the offset and speed of the clock. libfaketime reads it every
+	// clockSettingFile is the file that contains the offset and speed of the clock. libfaketime reads it every
 	// second.
-	clockSetting = "/run/warren-clock"
-	// rabbitmqEnv is the path of a shell script that rabbitmq-server runs at startup. clockPreload is the line
-	// that is appended to the script to load libfaketime. That line ends with clockLineMarker, so that
+	clockSettingFile = "/run/warren-clock"
+	// rabbitmqEnvFile is the path of a shell script that rabbitmq-server runs at startup. clockPreloadLine is
+	// the line that is appended to the script to load libfaketime. That line ends with clockLineMarker, so that
 	// restoreClock can find and delete it.
-	rabbitmqEnv     = "/etc/rabbitmq/rabbitmq-env.conf"
-	clockLineMarker = "# warren-clock"
-	clockPreload    = "export LD_PRELOAD=" + clockLibrary + " FAKETIME_TIMESTAMP_FILE=" + clockSetting +
+	rabbitmqEnvFile  = "/etc/rabbitmq/rabbitmq-env.conf"
+	clockLineMarker  = "# warren-clock"
+	clockPreloadLine = "export LD_PRELOAD=" + clockLibrary + " FAKETIME_TIMESTAMP_FILE=" + clockSettingFile +
 		" FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_XRESET=1 NO_FAKE_STAT=1 " +
 		clockLineMarker
 )
@@ -40,7 +40,7 @@ const (
 type clockChange struct {
 	// description is a format string that describes the change, with a %s for the node.
 	description string
-	// setting is written to the file clockSetting, in the format of libfaketime: an offset in seconds,
+	// setting is written to the file clockSettingFile, in the format of libfaketime: an offset in seconds,
 	// optionally followed by a speed factor such as "x0.9".
 	setting string
 	// minOffset is how far the node's clock must differ from the machine's for the change to count as in
@@ -96,10 +96,11 @@ func setClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	if err := copyLibrary(ctx, c, node); err != nil {
 		return fmt.Errorf("copying libfaketime to %s: %w", node.Name, err)
 	}
-	// The script starts the fake clock with no offset, and appends clockPreload to rabbitmqEnv. $0, $1 and $2
-	// are the three arguments that follow the script.
+	// The script starts the fake clock with no offset, and appends clockPreloadLine to rabbitmqEnvFile. $0, $1
+	// and $2 are the three arguments that follow the script.
 	const prepareScript = `echo "+0" >"$0"; printf '\n%s\n' "$1" >>"$2"`
-	_, err := c.Run(ctx, node.Container, "bash", "-euc", prepareScript, clockSetting, clockPreload, rabbitmqEnv)
+	_, err := c.Run(ctx, node.Container, "bash", "-euc", prepareScript, clockSettingFile, clockPreloadLine,
+		rabbitmqEnvFile)
 	if err != nil {
 		return err
 	}
@@ -109,7 +110,7 @@ func setClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	if err := awaitServing(ctx, c, node); err != nil {
 		return err
 	}
-	_, err = c.Run(ctx, node.Container, "bash", "-euc", `echo "$1" >"$0"`, clockSetting, change.setting)
+	_, err = c.Run(ctx, node.Container, "bash", "-euc", `echo "$1" >"$0"`, clockSettingFile, change.setting)
 	if err != nil {
 		return err
 	}
@@ -125,10 +126,10 @@ func setClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 // restoreClock removes libfaketime from a node. It restarts the node unless the node is already serving
 // clients with the real clock.
 func restoreClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	// The script deletes the line that ends with clockLineMarker ($1) from rabbitmqEnv ($0), if that file
+	// The script deletes the line that ends with clockLineMarker ($1) from rabbitmqEnvFile ($0), if that file
 	// exists.
 	const removePreload = `[[ ! -e $0 ]] || sed -i "/$1\$/d" "$0"`
-	if _, err := c.Run(ctx, node.Container, "bash", "-euc", removePreload, rabbitmqEnv,
+	if _, err := c.Run(ctx, node.Container, "bash", "-euc", removePreload, rabbitmqEnvFile,
 		clockLineMarker); err != nil {
 		return err
 	}
@@ -143,7 +144,7 @@ func restoreClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 			return err
 		}
 	}
-	_, err := c.Run(ctx, node.Container, "rm", "-f", clockLibrary, clockSetting)
+	_, err := c.Run(ctx, node.Container, "rm", "-f", clockLibrary, clockSettingFile)
 	return err
 }
 
@@ -164,11 +165,11 @@ func checkRealClock(ctx context.Context, c *cluster.Cluster, node topology.NodeO
 
 // clockOffset returns how far a node's clock is ahead of its machine's.
 func clockOffset(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (time.Duration, error) {
-	var ahead int
-	if err := c.Call(ctx, node, erlang.Fault("clock_offset", nil), &ahead); err != nil {
+	var aheadMillis int
+	if err := c.Call(ctx, node, erlang.Fault("clock_offset", nil), &aheadMillis); err != nil {
 		return 0, fmt.Errorf("comparing the clock of %s with its machine's: %w", node.Name, err)
 	}
-	return time.Duration(ahead) * time.Millisecond, nil
+	return time.Duration(aheadMillis) * time.Millisecond, nil
 }
 
 // copyLibrary copies libfaketime from the tools image into a node's container.

@@ -47,9 +47,9 @@ func TestNodeWithFakeClockIsRestarted(t *testing.T) {
 	require.Error(t, restoreClock(ctx, c, node), "the test cancels the wait for the node to serve clients")
 	require.NotEmpty(t, commands)
 	// The command that removes the line is given the path of the file and the text that identifies the line.
-	assert.Contains(t, commands[0], rabbitmqEnv+" "+clockLineMarker)
+	assert.Contains(t, commands[0], rabbitmqEnvFile+" "+clockLineMarker)
 	requests := strings.Join(engine.Requests(), "\n")
-	_, after, stopped := strings.Cut(requests, "POST /containers/"+node.Container+"/stop")
+	_, requestsAfterStop, stopped := strings.Cut(requests, "POST /containers/"+node.Container+"/stop")
 	assert.True(t, stopped, requests)
-	assert.Contains(t, after, "POST /containers/"+node.Container+"/start")
+	assert.Contains(t, requestsAfterStop, "POST /containers/"+node.Container+"/start")
 }

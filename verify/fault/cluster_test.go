@@ -157,18 +157,18 @@ func TestKilledRunIsHealed(t *testing.T) {
 	c := livetest.Open(t)
 	livetest.DeclareQuorumQueue(t, c)
 
-	run := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestInject$")
-	run.Env = append(os.Environ(), injectVariable+"=pair-cut")
-	run.Stderr = os.Stderr
-	output, err := run.StdoutPipe()
+	subprocess := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestInject$")
+	subprocess.Env = append(os.Environ(), injectVariable+"=pair-cut")
+	subprocess.Stderr = os.Stderr
+	output, err := subprocess.StdoutPipe()
 	require.NoError(t, err)
-	require.NoError(t, run.Start())
+	require.NoError(t, subprocess.Start())
 	lines := bufio.NewScanner(output)
 	for lines.Scan() && lines.Text() != "injected" {
 		t.Log(lines.Text())
 	}
-	require.NoError(t, run.Process.Kill(), "killing the subprocess during the partition")
-	require.Error(t, run.Wait())
+	require.NoError(t, subprocess.Process.Kill(), "killing the subprocess during the partition")
+	require.Error(t, subprocess.Wait())
 
 	leftovers, err := fault.Leftovers(t.Context(), c)
 	require.NoError(t, err)

@@ -23,6 +23,6 @@ func CutNothing(ctx context.Context, c *cluster.Cluster) (*Injection, error) {
 func RaiseNoAlarm(ctx context.Context, c *cluster.Cluster) (*Injection, error) {
 	ineffective := memoryAlarm
 	// Run a harmless command in place of the one that lowers the limit.
-	ineffective.do = setLimit("memory", true, runCommand("ping"))
+	ineffective.do = setLimit("memory", true, rabbitmqctlFunc("ping"))
 	return ineffective.inject(ctx, c, nodeVictims("", c.Nodes()[0]))
 }

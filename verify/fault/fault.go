@@ -133,10 +133,10 @@ func Find(name string) (Fault, error) {
 }
 
 // needsNodes returns a Requires function that checks for a minimum number of nodes.
-func needsNodes(nodes int) func(*cluster.Cluster) error {
+func needsNodes(minNodes int) func(*cluster.Cluster) error {
 	return func(c *cluster.Cluster) error {
-		if len(c.Nodes()) < nodes {
-			return fmt.Errorf("needs %d nodes, but the stack has %d", nodes, len(c.Nodes()))
+		if len(c.Nodes()) < minNodes {
+			return fmt.Errorf("needs %d nodes, but the stack has %d", minNodes, len(c.Nodes()))
 		}
 		return nil
 	}
@@ -144,9 +144,9 @@ func needsNodes(nodes int) func(*cluster.Cluster) error {
 
 // needsNodesAndTools returns a Requires function that checks for a minimum number of nodes, and for the
 // tools image that is used to change their networks and volumes.
-func needsNodesAndTools(nodes int) func(*cluster.Cluster) error {
+func needsNodesAndTools(minNodes int) func(*cluster.Cluster) error {
 	return func(c *cluster.Cluster) error {
-		if err := needsNodes(nodes)(c); err != nil {
+		if err := needsNodes(minNodes)(c); err != nil {
 			return err
 		}
 		return checkTools(context.Background(), c, topology.NetworkToolsImage)

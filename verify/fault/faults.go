@@ -26,9 +26,9 @@ func expectWithin(anyPathLimit, failoverLimit time.Duration) checker.Expectation
 	}}
 }
 
-// expectDirect is the expectation for load balancer faults. Clients that connect directly to the nodes keep
-// working.
-var expectDirect = checker.Expectation{MaxOutage: map[string]time.Duration{history.AnyNode: 5 * time.Second}}.
+// expectDirectClientsWork is the expectation for load balancer faults. Clients that connect directly to the
+// nodes keep working.
+var expectDirectClientsWork = checker.Expectation{MaxOutage: map[string]time.Duration{history.AnyNode: 5 * time.Second}}.
 	Sparing(checker.AllNodes)
 
 // expectNoConfirms requires that no message is confirmed during the fault.
@@ -41,9 +41,10 @@ var expectUnsyncedLost = checker.Expectation{NoConfirms: true, UnsyncedLost: tru
 // expectOnHosts is the counterpart of expectWithin for a stack on several hosts. The first argument limits
 // the pause in confirms for clients that have several endpoints. The second limits it for clients that use
 // only the virtual address, the IP address that moves between the load balancers.
-func expectOnHosts(withFailover, virtualAddress time.Duration) checker.Expectation {
+func expectOnHosts(failoverLimit, virtualAddressLimit time.Duration) checker.Expectation {
 	return checker.Expectation{MaxOutage: map[string]time.Duration{
-		history.AnyNode: withFailover, history.LoadBalancer: withFailover, history.VirtualAddress: virtualAddress,
+		history.AnyNode: failoverLimit, history.LoadBalancer: failoverLimit,
+		history.VirtualAddress: virtualAddressLimit,
 	}}
 }
 
@@ -69,8 +70,8 @@ var (
 	// docs/storage.md lists the outcome of each fault.
 	badDisk = checker.AlertExpectation{
 		Must: []checker.RequiredAlert{
-			{Alert: "NodeDown", Or: []string{"ServerDown"}, Within: checker.AfterRestart},
-			{Alert: "ReplicasOffline", Or: []string{"NodeDown"}, Within: checker.AfterRestartPolled},
+			{Alert: "NodeDown", Alternatives: []string{"ServerDown"}, Within: checker.AfterRestart},
+			{Alert: "ReplicasOffline", Alternatives: []string{"NodeDown"}, Within: checker.AfterRestartPolled},
 		},
 	}
 	// badDiskUnnoticed allows the alerts of badDisk, but requires none of them. The other nodes can continue
@@ -114,7 +115,7 @@ var processFaults = []Fault{
 	{
 		Name:        "load-balancer-killed",
 		Description: "HAProxy is killed (SIGKILL). Clients that connect directly to the nodes keep working.",
-		Expect:      expectDirect,
+		Expect:      expectDirectClientsWork,
 		Alerts:      checker.MustFire("LoadBalancerDown", checker.Soon),
 		Overlap: Overlap{
 			Group: usesBalancer, Shortest: time.Second, Longest: 10 * time.Second,
@@ -224,7 +225,7 @@ var networkFaults = []Fault{
 		Hold:        15 * time.Second,
 		Expect:      expectWithin(30*time.Second, 45*time.Second),
 		Alerts:      partitioned,
-		Requires:    needsNodesAndTools(minimumRing),
+		Requires:    needsNodesAndTools(minRingNodes),
 		Inject:      partitionRing,
 	},
 	{
@@ -475,7 +476,7 @@ var overloadFaults = []Fault{
 		Name:        "load-balancer-paused",
 		Description: "HAProxy is paused. Its connections stay open but unresponsive.",
 		Hold:        12 * time.Second,
-		Expect:      expectDirect,
+		Expect:      expectDirectClientsWork,
 		Alerts:      checker.MustFire("LoadBalancerDown", checker.Soon),
 		Overlap:     Overlap{Group: usesBalancer, Shortest: time.Second, Longest: 10 * time.Second},
 		Inject:      on(loadBalancer, pause),
@@ -484,7 +485,7 @@ var overloadFaults = []Fault{
 		Name:         "load-balancer-starved",
 		Description:  "HAProxy is limited to a tenth of one CPU.",
 		Hold:         12 * time.Second,
-		Expect:       expectDirect,
+		Expect:       expectDirectClientsWork,
 		Alerts:       checker.MayFire("LoadBalancerDown", "ServerDown"),
 		StaysHealthy: true,
 		Inject:       on(loadBalancer, throttle),
@@ -493,7 +494,7 @@ var overloadFaults = []Fault{
 		Name:         "load-balancer-reloading",
 		Description:  "HAProxy reloads its configuration every two seconds.",
 		Hold:         20 * time.Second,
-		Expect:       expectDirect,
+		Expect:       expectDirectClientsWork,
 		Alerts:       checker.MayFire("LoadBalancerDown"),
 		StaysHealthy: true,
 		Overlap:      Overlap{Group: usesBalancer, Shortest: 5 * time.Second, Longest: 15 * time.Second},

@@ -86,15 +86,15 @@ func leaderHost(ctx context.Context, c *cluster.Cluster, target Target) (topolog
 }
 
 // describeServices lists the nodes and load balancers on a host, for use in a message.
-func describeServices(c *cluster.Cluster, host string) string {
+func describeServices(c *cluster.Cluster, hostName string) string {
 	var parts []string
 	for _, n := range c.Nodes() {
-		if n.Host == host {
+		if n.Host == hostName {
 			parts = append(parts, n.Name)
 		}
 	}
 	for _, b := range c.LoadBalancers() {
-		if b.Host == host {
+		if b.Host == hostName {
 			parts = append(parts, "a load balancer")
 		}
 	}

@@ -151,11 +151,11 @@ func TestHostPowerFaults(t *testing.T) {
 		"healing succeeds even though the failed injection already healed the host")
 	awaitFakeNode(t, l.Hosts[0])
 
-	cut, err := takeHostOffline(t.Context(), hosts[1], "unplug", "unplugged host h2")
+	unplugged, err := takeHostOffline(t.Context(), hosts[1], "unplug", "unplugged host h2")
 	require.NoError(t, err)
 	err = c.DockerOn("h2").Ping(t.Context())
 	require.NoError(t, err, "the host's engine must keep running")
-	require.NoError(t, cut.Heal(t.Context()))
+	require.NoError(t, unplugged.Heal(t.Context()))
 
 	restarted, err := restartEngineOf(t.Context(), c, hosts[2], "restarted the engine of host h3")
 	require.NoError(t, err)

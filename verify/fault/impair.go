@@ -16,12 +16,12 @@ import (
 type impairment struct {
 	description string
 	rule        filterRule
-	// netfault contains the arguments of netfault, a helper program that delays or corrupts the packets that
+	// netfaultArgs contains the arguments of netfault, a helper program that delays or corrupts the packets that
 	// rule sends to it. It is empty if rule does not use that program. Linux's netem is not used instead,
 	// because it would affect a whole interface, including the clients' traffic, and because not every kernel
 	// has it.
-	netfault string
-	probe    probe
+	netfaultArgs string
+	probe        probe
 }
 
 // A probe sends packets to a peer from a sidecar, a helper container in a node's network namespace. It
@@ -43,8 +43,8 @@ func (i impairment) inject(ctx context.Context, c *cluster.Cluster, _ Target) (*
 		return nil, err
 	}
 	return injectFilters(ctx, c, i.description, filters, func(ctx context.Context, s *sidecar, f filter) error {
-		if i.netfault != "" {
-			if err := s.Launch(ctx, "exec netfault "+netfaultQueue+" "+i.netfault); err != nil {
+		if i.netfaultArgs != "" {
+			if err := s.Launch(ctx, "exec netfault "+netfaultQueue+" "+i.netfaultArgs); err != nil {
 				return fmt.Errorf("starting netfault for %s: %w", f.Node.Name, err)
 			}
 		}
@@ -84,8 +84,9 @@ func filtersForAllNodes(ctx context.Context, c *cluster.Cluster, rule filterRule
 	return filters, nil
 }
 
-// randomly returns a rule that sends a random percentage of the packets for a peer to an iptables target.
-func randomly(percent float64, target string) filterRule {
+// randomSampleRule returns a rule that sends a random percentage of the packets for a peer to an iptables
+// target.
+func randomSampleRule(percent float64, target string) filterRule {
 	return func(peer netip.Addr) []string {
 		return []string{fmt.Sprintf("-d %s -m statistic --mode random --probability %.2f -j %s",
 			peer, percent/100, target)}
@@ -100,7 +101,7 @@ func delayPackets(delay time.Duration) impairment {
 			return []string{fmt.Sprintf("-d %s -j %s", peer,
 				toNetfault)}
 		},
-		netfault: "delay " + delay.String(),
+		netfaultArgs: "delay " + delay.String(),
 		probe: func(ctx context.Context, s *sidecar, peer endpoint) error {
 			took, err := s.Connect(ctx, peer)
 			if err != nil {
@@ -117,7 +118,7 @@ func delayPackets(delay time.Duration) impairment {
 func losePackets(percent float64) impairment {
 	return impairment{
 		description: fmt.Sprintf("dropped %g %% of the packets between all nodes", percent),
-		rule:        randomly(percent, "DROP"),
+		rule:        randomSampleRule(percent, "DROP"),
 		probe:       dropProbe(50, "no packet is lost"),
 	}
 }
@@ -126,7 +127,7 @@ func duplicatePackets(percent float64) impairment {
 	return impairment{
 		description: fmt.Sprintf("duplicated %g %% of the packets between all nodes", percent),
 		rule: func(peer netip.Addr) []string {
-			return randomly(percent,
+			return randomSampleRule(percent,
 				"TEE --gateway "+peer.String())(peer)
 		},
 		probe: pingProbe(`[[ $replies == *DUP!* ]]`, "no packet arrives twice"),
@@ -136,9 +137,9 @@ func duplicatePackets(percent float64) impairment {
 // reorderPackets delays a percentage of the packets, so that later packets overtake them.
 func reorderPackets(percent float64) impairment {
 	return impairment{
-		description: fmt.Sprintf("reordered %g %% of the packets between all nodes", percent),
-		rule:        randomly(percent, toNetfault),
-		netfault:    "delay 20ms",
+		description:  fmt.Sprintf("reordered %g %% of the packets between all nodes", percent),
+		rule:         randomSampleRule(percent, toNetfault),
+		netfaultArgs: "delay 20ms",
 		// The condition is true if the sequence numbers of the replies are not in ascending order.
 		probe: pingProbe(`! grep -o "icmp_seq=[0-9]*" <<<"$replies" | cut -d= -f2 | sort -nC`,
 			"no packet is overtaken"),
@@ -152,9 +153,9 @@ sleep 1
 
 func corruptPackets(percent float64) impairment {
 	return impairment{
-		description: fmt.Sprintf("flipped a bit in %g %% of the packets between all nodes", percent),
-		rule:        randomly(percent, toNetfault),
-		netfault:    "corrupt",
+		description:  fmt.Sprintf("flipped a bit in %g %% of the packets between all nodes", percent),
+		rule:         randomSampleRule(percent, toNetfault),
+		netfaultArgs: "corrupt",
 		probe: func(ctx context.Context, s *sidecar, _ endpoint) error {
 			if _, err := s.Run(ctx, checksumErrorScript); err != nil {
 				return fmt.Errorf("no corrupted packet arrives: %w", err)

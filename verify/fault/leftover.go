@@ -36,11 +36,11 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 		where := cmp.Or(sidecar.Labels[topology.LabelNode], "engine")
 		add(where, "a container %.12s that injects a fault", sidecar.ID)
 	}
-	onDisks, err := nodesOnFaultyDisks(ctx, c)
+	faultyDiskNodes, err := nodesOnFaultyDisks(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	for _, node := range onDisks {
+	for _, node := range faultyDiskNodes {
 		add(node.Name, "its volume is on a faulty disk")
 	}
 	err = parallel.Each(targetContainers(c), func(containerName string) error {
@@ -51,8 +51,8 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 		if state == container.StatePaused {
 			add(containerName, "the container is paused")
 		}
-		limited, err := isThrottled(ctx, c, containerName)
-		if limited {
+		throttled, err := isThrottled(ctx, c, containerName)
+		if throttled {
 			add(containerName, "the container is throttled to a fraction of one CPU")
 		}
 		return err

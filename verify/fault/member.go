@@ -63,15 +63,15 @@ func emptyVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 	}) {
 		return fmt.Errorf("container %s has no volume at %s", node.Container, topology.DataPath)
 	}
-	volumeSidecar, err := openVolume(ctx, c, node)
+	volumeSidecar, err := openVolumeSidecar(ctx, c, node)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, volumeSidecar.Close(context.WithoutCancel(ctx))) }()
 	// Keep the files that identify a data directory. Without them, the node would wait for its disk to be
 	// mounted. The find command runs twice: first to delete all other files, and then to list any that remain.
-	const find = `find "$1" -mindepth 1 ! -name ` + topology.OwnerFile + ` ! -name ` + topology.TokenFile
-	remaining, err := volumeSidecar.Run(ctx, find+" -delete; "+find, topology.DataPath)
+	const findCommand = `find "$1" -mindepth 1 ! -name ` + topology.OwnerFile + ` ! -name ` + topology.TokenFile
+	remaining, err := volumeSidecar.Run(ctx, findCommand+" -delete; "+findCommand, topology.DataPath)
 	if err != nil {
 		return err
 	}
@@ -189,10 +189,10 @@ func hasOfflineReplica(queue plan.Queue, node topology.NodeOutput) bool {
 }
 
 // underReplicatedQueues returns the names of the quorum queues that have too few replicas, by virtual host.
-func underReplicatedQueues(queues []plan.Queue, nodes int) map[string][]string {
+func underReplicatedQueues(queues []plan.Queue, nodeCount int) map[string][]string {
 	byVHost := map[string][]string{}
 	for _, queue := range queues {
-		if queue.Type == topology.QuorumQueue && queue.MissingReplicas(nodes) > 0 {
+		if queue.Type == topology.QuorumQueue && queue.MissingReplicas(nodeCount) > 0 {
 			byVHost[queue.VHost] = append(byVHost[queue.VHost], queue.Name)
 		}
 	}

@@ -64,7 +64,7 @@ func applyFilters(ctx context.Context, c *cluster.Cluster, filters []filter, ver
 	var sidecarGroup errgroup.Group
 	for i, f := range filters {
 		sidecarGroup.Go(func() (err error) {
-			sidecars[i], err = openSidecar(ctx, c, f.Node)
+			sidecars[i], err = openNetworkSidecar(ctx, c, f.Node)
 			return err
 		})
 	}
@@ -172,7 +172,7 @@ func partitionPair(ctx context.Context, c *cluster.Cluster, _ Target) (*Injectio
 func partitionRing(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
 	nodes := c.Nodes()
 	var filters []filter
-	for i, blocked := range ring(len(nodes)) {
+	for i, blocked := range blockedInRing(len(nodes)) {
 		var blockedNodes []topology.NodeOutput
 		for _, j := range blocked {
 			blockedNodes = append(blockedNodes, nodes[j])
@@ -187,12 +187,12 @@ func partitionRing(ctx context.Context, c *cluster.Cluster, _ Target) (*Injectio
 		filters, verifyPartition)
 }
 
-// minimumRing is the smallest number of nodes that can form a ring of different majorities.
-const minimumRing = 5
+// minRingNodes is the smallest number of nodes that can form a ring of different majorities.
+const minRingNodes = 5
 
-// ring returns, for each of n nodes in a ring, the indexes of the nodes that it must not reach. Each node
-// reaches just enough neighbors on either side to form a majority.
-func ring(n int) [][]int {
+// blockedInRing returns, for each of n nodes in a ring, the indexes of the nodes that it must not reach.
+// Each node reaches just enough neighbors on either side to form a majority.
+func blockedInRing(n int) [][]int {
 	majority := n/2 + 1
 	reach := majority / 2 // the number of reachable neighbors on each side
 	blocked := make([][]int, n)

@@ -49,7 +49,7 @@ func TestNodeThatExitsDuringHealingIsHealed(t *testing.T) {
 // A node that restarts gets a new network namespace, without the fault's packet filters. Healing must note
 // that the fault ended early.
 func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
-	var filtered atomic.Bool
+	var filtersInstalled atomic.Bool
 	engine := enginetest.Fake{
 		Handlers: map[string]http.HandlerFunc{
 			"GET /images/":                  enginetest.RespondJSON("{}"),
@@ -62,18 +62,18 @@ func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
 			// The command is built by the function bash, which puts the script at index 4.
 			switch script := command[4]; {
 			case strings.Contains(script, "/dev/tcp/"): // The script connects to a peer.
-				if filtered.Load() {
+				if filtersInstalled.Load() {
 					return "silent", 0
 				}
 				// The peer responded after 100 microseconds.
 				return "100", 0
 			// The script lists the filters.
 			case strings.HasSuffix(script, `echo "$found"`):
-				if filtered.Load() {
+				if filtersInstalled.Load() {
 					return "-N " + faultChain, 0
 				}
 			default: // The script installs or removes the filters.
-				filtered.Store(strings.Contains(script, "iptables-restore"))
+				filtersInstalled.Store(strings.Contains(script, "iptables-restore"))
 			}
 			return "", 0
 		},
@@ -89,7 +89,7 @@ func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
 		require.NoError(t, err)
 		if restarted {
 			// Simulate the restart, which discards the filters.
-			filtered.Store(false)
+			filtersInstalled.Store(false)
 		}
 		require.NoError(t, injection.Heal(t.Context()))
 		note := injection.HealingNote
@@ -107,12 +107,12 @@ func TestRingGivesEveryNodeADifferentMajority(t *testing.T) {
 	for _, n := range []int{5, 7, 9} {
 		majorities := map[string]bool{}
 		// ring returns, for each node i, the indexes of the nodes that i cannot reach.
-		for i, blocked := range ring(n) {
+		for i, blocked := range blockedInRing(n) {
 			assert.NotContains(t, blocked, i)
 			assert.GreaterOrEqual(t, n-len(blocked), n/2+1, "node %d of %d", i, n)
 			assert.NotEmpty(t, blocked)
 			for _, j := range blocked {
-				assert.Contains(t, ring(n)[j], i, "%d does not see %d, so %d must not see %d", i, j, j, i)
+				assert.Contains(t, blockedInRing(n)[j], i, "%d does not see %d, so %d must not see %d", i, j, j, i)
 			}
 			slices.Sort(blocked)
 			majorities[fmt.Sprint(blocked)] = true

@@ -38,13 +38,13 @@ func TestQueuesThatWereJustDeclared(t *testing.T) {
 	require.NoError(t, err)
 	lost := map[time.Duration]int{}
 	for round := range rounds {
-		queues := map[string]time.Duration{}
+		ageByQueue := map[string]time.Duration{}
 		for i, age := range ages {
 			for n := range queuesPerAge {
 				name := fmt.Sprintf("just-declared-%d-%s-%d", round, age, n)
 				livetest.DeclareQueue(t, c, name, map[string]any{topology.QueueTypeArgument: topology.QuorumQueue})
 				publishOne(t, c, name)
-				queues[name] = age
+				ageByQueue[name] = age
 			}
 			if i+1 < len(ages) {
 				require.NoError(t, wait.Sleep(t.Context(), age-ages[i+1]))
@@ -53,7 +53,7 @@ func TestQueuesThatWereJustDeclared(t *testing.T) {
 		injection, err := crash.Inject(t.Context(), c, fault.Target{})
 		require.NoError(t, err)
 		require.NoError(t, injection.Heal(t.Context()))
-		for name, age := range queues {
+		for name, age := range ageByQueue {
 			if !hasMessage(t, c, name) {
 				lost[age]++
 			}

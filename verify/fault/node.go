@@ -58,19 +58,19 @@ var (
 	memoryAlarm = nodeChange{
 		marker:      "memory-watermark",
 		description: "set the memory limit of %s to 1MB",
-		do:          setLimit("memory", true, runCommand("set_vm_memory_high_watermark", "absolute", "1MB")),
+		do:          setLimit("memory", true, rabbitmqctlFunc("set_vm_memory_high_watermark", "absolute", "1MB")),
 		undo:        setLimit("memory", false, callFault("restore_memory_limit", nil)),
 	}
 	diskAlarm = nodeChange{
 		marker:      "disk-limit",
 		description: "set the free disk limit of %s to 1000000GB",
-		do:          setLimit("disk", true, runCommand("set_disk_free_limit", "1000000GB")),
+		do:          setLimit("disk", true, rabbitmqctlFunc("set_disk_free_limit", "1000000GB")),
 		undo:        setLimit("disk", false, callFault("restore_disk_limit", nil)),
 	}
 )
 
-// runCommand returns a function that runs rabbitmqctl on a node.
-func runCommand(args ...string) nodeFunc {
+// rabbitmqctlFunc returns a function that runs rabbitmqctl on a node.
+func rabbitmqctlFunc(args ...string) nodeFunc {
 	return func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 		return rabbitmqctl(ctx, c, node, args...)
 	}

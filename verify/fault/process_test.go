@@ -32,7 +32,7 @@ func TestInterruptedKillIsHealedOnceTheNodeHasExited(t *testing.T) {
 			exited.Store(true)
 			_, _ = io.WriteString(w, `{"StatusCode": 137}`)
 		},
-		"POST /containers/{name}/kill":  func(http.ResponseWriter, *http.Request) { close(killed) },
+		"POST /containers/{name}/kill": func(http.ResponseWriter, *http.Request) { close(killed) },
 		// Like the real engine, this handler starts the container only if it has exited.
 		"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { started.Store(exited.Load()) },
 	}}
@@ -46,14 +46,14 @@ func TestInterruptedKillIsHealedOnceTheNodeHasExited(t *testing.T) {
 // A busy engine can take longer to respond to a pause request than the whole pause is meant to last. The
 // length of the pause must therefore be counted from the engine's response, not from the request.
 func TestPauseLastsAsLongAsRequested(t *testing.T) {
-	const length = 100 * time.Millisecond
+	const requestedLength = 100 * time.Millisecond
 	var mu sync.Mutex
 	state := "running"
 	var pausedAt time.Time
-	var pauseLength time.Duration
+	var actualLength time.Duration
 	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"POST /containers/{name}/pause": func(http.ResponseWriter, *http.Request) {
-			time.Sleep(length)
+			time.Sleep(requestedLength)
 			mu.Lock()
 			defer mu.Unlock()
 			state, pausedAt = "paused", time.Now()
@@ -61,7 +61,7 @@ func TestPauseLastsAsLongAsRequested(t *testing.T) {
 		"POST /containers/{name}/unpause": func(http.ResponseWriter, *http.Request) {
 			mu.Lock()
 			defer mu.Unlock()
-			state, pauseLength = "running", time.Since(pausedAt)
+			state, actualLength = "running", time.Since(pausedAt)
 		},
 		"GET /containers/{name}/json": func(w http.ResponseWriter, r *http.Request) {
 			mu.Lock()
@@ -71,7 +71,7 @@ func TestPauseLastsAsLongAsRequested(t *testing.T) {
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
-	_, err := PauseFor(length)(t.Context(), c, Target{Node: c.Nodes()[0]})
+	_, err := PauseFor(requestedLength)(t.Context(), c, Target{Node: c.Nodes()[0]})
 	require.NoError(t, err)
-	assert.GreaterOrEqual(t, pauseLength, length)
+	assert.GreaterOrEqual(t, actualLength, requestedLength)
 }

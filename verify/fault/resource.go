@@ -76,13 +76,15 @@ func throttleContainer(ctx context.Context, c *cluster.Cluster, name string, sha
 
 // isThrottled reports whether a container has a CPU limit that a fault has set.
 func isThrottled(ctx context.Context, c *cluster.Cluster, name string) (bool, error) {
-	_, limited, err := originalLimit(ctx, c, name)
-	return limited, err
+	_, throttled, err := readOriginalLimit(ctx, c, name)
+	return throttled, err
 }
 
-// originalLimit returns the CPU limit that a container had before a fault throttled it, and whether it is
+// readOriginalLimit returns the CPU limit that a container had before a fault throttled it, and whether it is
 // throttled. A container that is missing, or whose host does not respond, counts as not throttled.
-func originalLimit(ctx context.Context, c *cluster.Cluster, name string) (container.Resources, bool, error) {
+func readOriginalLimit(
+	ctx context.Context, c *cluster.Cluster, name string,
+) (container.Resources, bool, error) {
 	state, err := c.State(ctx, name)
 	if err != nil {
 		return container.Resources{}, false, err
@@ -101,21 +103,21 @@ func originalLimit(ctx context.Context, c *cluster.Cluster, name string) (contai
 // unthrottle restores a container's original CPU limit, which may be no limit. It does nothing if the
 // container is not throttled.
 func unthrottle(ctx context.Context, c *cluster.Cluster, name string) error {
-	original, limited, err := originalLimit(ctx, c, name)
+	original, throttled, err := readOriginalLimit(ctx, c, name)
 	if err != nil {
 		return err
 	}
-	if !limited {
+	if !throttled {
 		return nil
 	}
 	if err := limitCPU(ctx, c, name, original); err != nil {
 		return err
 	}
-	limited, err = isThrottled(ctx, c, name)
+	throttled, err = isThrottled(ctx, c, name)
 	if err != nil {
 		return err
 	}
-	if limited {
+	if throttled {
 		return fmt.Errorf("container %s still has the CPU limit that a fault set", name)
 	}
 	return nil
@@ -149,8 +151,8 @@ const statsTimeout = 10 * time.Second
 // another process. For example, an original limit of 0.5 CPUs is 50 hundredths. Throttling to 0.1 CPUs then
 // sets either NanoCPUs to 100,000,050, or the period to 100,501 microseconds.
 const (
-	// hundredth is a hundredth of one CPU, in Docker's unit of NanoCPUs.
-	hundredth = 10_000_000
+	// nanoCPUsPerHundredth is a hundredth of one CPU, in Docker's unit of NanoCPUs.
+	nanoCPUsPerHundredth = 10_000_000
 	// maxHundredths is the largest original limit that can be encoded. Adding this many NanoCPUs to a limit
 	// makes no noticeable difference to the kernel.
 	maxHundredths = 9_999
@@ -170,7 +172,7 @@ func throttledLimit(current container.Resources, share float64) container.Resour
 	if current.NanoCPUs > 0 {
 		originalHundredths := clampHundredths(hundredths(current))
 		allowed := min(int64(math.Round(100*share)), originalHundredths)
-		return container.Resources{NanoCPUs: allowed*hundredth + originalHundredths}
+		return container.Resources{NanoCPUs: allowed*nanoCPUsPerHundredth + originalHundredths}
 	}
 	originalHundredths := int64(0)
 	if current.CPUQuota > 0 {
@@ -196,7 +198,7 @@ func hundredths(limit container.Resources) float64 {
 	if limit.CPUQuota > 0 {
 		return 100 * float64(limit.CPUQuota) / float64(cmp.Or(limit.CPUPeriod, defaultPeriod))
 	}
-	return float64(limit.NanoCPUs) / hundredth
+	return float64(limit.NanoCPUs) / nanoCPUsPerHundredth
 }
 
 // clampHundredths rounds a limit in hundredths of one CPU to the nearest value that can be encoded.
@@ -207,9 +209,9 @@ func clampHundredths(value float64) int64 {
 // decodeOriginalLimit returns the original limit that is encoded in a fault's limit. It returns false if
 // the limit was not set by a fault.
 func decodeOriginalLimit(current container.Resources) (original container.Resources, limited bool) {
-	encoded := current.NanoCPUs % hundredth
+	encoded := current.NanoCPUs % nanoCPUsPerHundredth
 	if encoded > 0 && encoded <= maxHundredths {
-		return container.Resources{NanoCPUs: encoded * hundredth}, true
+		return container.Resources{NanoCPUs: encoded * nanoCPUsPerHundredth}, true
 	}
 	if current.CPUPeriod%10 != 1 {
 		return container.Resources{}, false

@@ -36,14 +36,14 @@ func TestThrottledLimitEncodesOriginalLimit(t *testing.T) {
 			container.Resources{CPUPeriod: 100_000, CPUQuota: 200_000}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, limited := decodeOriginalLimit(test.original)
-			assert.False(t, limited, "an operator's limit must not be mistaken for a fault")
+			_, setByFault := decodeOriginalLimit(test.original)
+			assert.False(t, setByFault, "an operator's limit must not be mistaken for a fault")
 			throttled := throttledLimit(test.original, throttleShare)
 			assert.Equal(t, test.throttled, throttled)
 			assert.Equal(t, throttled, throttledLimit(throttled, throttleShare),
 				"a second fault must preserve the original limit")
-			restored, limited := decodeOriginalLimit(throttled)
-			assert.True(t, limited)
+			restored, setByFault := decodeOriginalLimit(throttled)
+			assert.True(t, setByFault)
 			assert.Equal(t, test.restored, restored)
 		})
 	}

@@ -58,9 +58,9 @@ type sidecar struct {
 	id      string
 }
 
-// openSidecar starts a sidecar in the network namespace of a running node. The sidecar runs until it is
-// closed or HealAll removes it.
-func openSidecar(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (*sidecar, error) {
+// openNetworkSidecar starts a sidecar in the network namespace of a running node. The sidecar runs until it
+// is closed or HealAll removes it.
+func openNetworkSidecar(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (*sidecar, error) {
 	s, err := startSidecar(ctx, c, node, &container.HostConfig{
 		NetworkMode: container.NetworkMode("container:" + node.Container),
 		CapDrop:     []string{"ALL"},
@@ -76,7 +76,7 @@ func openSidecar(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 func withSidecar(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, do func(*sidecar) error,
 ) error {
-	s, err := openSidecar(ctx, c, node)
+	s, err := openNetworkSidecar(ctx, c, node)
 	if err != nil {
 		return err
 	}
@@ -85,9 +85,9 @@ func withSidecar(
 	return errors.Join(err, closeErr)
 }
 
-// openVolume starts a sidecar that can change the files in a node's volumes. The node does not have to be
-// running.
-func openVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (*sidecar, error) {
+// openVolumeSidecar starts a sidecar that can change the files in a node's volumes. The node does not have
+// to be running.
+func openVolumeSidecar(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (*sidecar, error) {
 	s, err := startSidecar(ctx, c, node, &container.HostConfig{
 		NetworkMode: "none",
 		VolumesFrom: []string{node.Container},
@@ -102,14 +102,14 @@ func openVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutpu
 
 // startSidecar starts a container of the tools image for a node, with labels that let HealAll find it.
 func startSidecar(
-	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, host *container.HostConfig,
+	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, hostConfig *container.HostConfig,
 ) (*sidecar, error) {
-	host.Init = new(true) // The init process reaps the processes of connection tests that timed out.
+	hostConfig.Init = new(true) // The init process reaps the processes of connection tests that timed out.
 	id, err := c.Docker().RunDetached(ctx, &container.Config{
 		Image:  topology.NetworkToolsImage,
 		Cmd:    []string{"sleep", "infinity"},
 		Labels: labels(c.Stack(), topology.RoleFault, node.Name),
-	}, host)
+	}, hostConfig)
 	if err != nil {
 		return nil, err
 	}

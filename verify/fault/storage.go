@@ -65,9 +65,9 @@ func healDisks(ctx context.Context, c *cluster.Cluster, v victims, i *Injection)
 
 // needsFaultyDisks returns a function for Fault.Requires. The function checks that the cluster has at least
 // the given number of nodes, and that faulty disks can be mounted.
-func needsFaultyDisks(nodes int) func(*cluster.Cluster) error {
+func needsFaultyDisks(minNodes int) func(*cluster.Cluster) error {
 	return func(c *cluster.Cluster) error {
-		if err := needsNodes(nodes)(c); err != nil {
+		if err := needsNodes(minNodes)(c); err != nil {
 			return err
 		}
 		return CanMountDisks(context.Background(), c)
@@ -301,9 +301,9 @@ var (
 // writeFiles returns a nodeFunc that makes a node write files. It calls the named Erlang function of
 // warren_fault.erl on the node, and then waits until find(1) with the given options matches files in the
 // node's data directory.
-func writeFiles(function string, findOptions ...string) nodeFunc {
+func writeFiles(erlangFunction string, findOptions ...string) nodeFunc {
 	return func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-		if err := c.Call(ctx, node, erlang.Fault(function, nil), nil); err != nil {
+		if err := c.Call(ctx, node, erlang.Fault(erlangFunction, nil), nil); err != nil {
 			return err
 		}
 		return await(ctx, effectTimeout, func(ctx context.Context) error {
@@ -336,7 +336,7 @@ func flipBit(files string, prepare nodeFunc) diskFault {
 				return "", err
 			}
 		}
-		return flipUntilRead(ctx, c, node, files, rand.New(rand.NewPCG(v.seed, 0)))
+		return flipUntilRead(ctx, c, node, files, rand.New(rand.NewPCG(v.randomSeed, 0)))
 	}
 }
 
@@ -344,8 +344,8 @@ func flipUntilRead(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 	random *rand.Rand) (evidence string, err error) {
 	var lastFile string
 	for range flipTries {
-		bit := disk.Command{Do: disk.Flip, Files: files, Seed: random.Uint64()}
-		flipped, outcome, err := flipAndRestart(ctx, c, node, bit)
+		flipCommand := disk.Command{Do: disk.Flip, Files: files, Seed: random.Uint64()}
+		flipped, outcome, err := flipAndRestart(ctx, c, node, flipCommand)
 		if err != nil {
 			return "", err
 		}
@@ -361,7 +361,8 @@ func flipUntilRead(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 
 // flipAndRestart kills a node, restores any bit that was flipped earlier, flips a new bit, and restarts the
 // node. The outcome describes whether the node serves clients afterwards.
-func flipAndRestart(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, bit disk.Command) (
+func flipAndRestart(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
+	flipCommand disk.Command) (
 	flipped disk.FlippedBit, outcome string, err error) {
 	if err := killRunning(ctx, c, node); err != nil {
 		return flipped, "", err
@@ -369,7 +370,7 @@ func flipAndRestart(ctx context.Context, c *cluster.Cluster, node topology.NodeO
 	if _, err := sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Clear}); err != nil {
 		return flipped, "", err
 	}
-	if _, err := sendDiskCommand(ctx, c, node, bit); err != nil {
+	if _, err := sendDiskCommand(ctx, c, node, flipCommand); err != nil {
 		return flipped, "", err
 	}
 	if err := c.Start(ctx, node.Container); err != nil {

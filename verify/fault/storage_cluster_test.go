@@ -36,7 +36,7 @@ func TestFaultyDisksUnderTraffic(t *testing.T) {
 		Runner: scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()},
 		Dir:    filepath.Join(cmp.Or(os.Getenv("WARREN_TEST_REPORT"), t.TempDir()), t.Name()),
 		// The current time is the random seed. rig.Sweep deletes the queues that earlier scenarios left behind.
-		Run:    scenario.NewRun(rig, uint64(time.Now().Unix())), Before: rig.Sweep,
+		Run: scenario.NewRun(rig, uint64(time.Now().Unix())), Before: rig.Sweep,
 		Done: func(s report.Scenario) {
 			t.Logf("%s: %s%s\n%s", s.Name, s.Status(), s.Summary(), strings.Join(s.Injected, "\n"))
 		},

@@ -131,7 +131,7 @@ func flipInWAL(t *testing.T, seed uint64, n int) (evidence string, flips []strin
 	}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
-	evidence, err = flipWAL(t.Context(), c, victims{nodes: c.Nodes()[:1], seed: seed})
+	evidence, err = flipWAL(t.Context(), c, victims{nodes: c.Nodes()[:1], randomSeed: seed})
 	return evidence, flips, err
 }
 

@@ -18,8 +18,8 @@ type victims struct {
 	containers []string
 	// nodes is empty if the victim is not a node.
 	nodes []topology.NodeOutput
-	// seed is the seed for the fault's random choices. It is a copy of Target.Seed.
-	seed uint64
+	// randomSeed is the seed for the fault's random choices. It is a copy of Target.Seed.
+	randomSeed uint64
 }
 
 // A selector chooses victims, and an action injects a fault into them. Most faults combine one of each.
@@ -35,7 +35,7 @@ func on(selectVictims selector, do action) Injector {
 		if err != nil {
 			return nil, err
 		}
-		v.seed = target.Seed
+		v.randomSeed = target.Seed
 		return do(ctx, c, v)
 	}
 }

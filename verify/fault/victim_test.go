@@ -17,10 +17,10 @@ import (
 
 // openWithQueue opens a cluster with the named nodes. Their management API answers every request with the
 // second argument, which is the JSON description of a queue.
-func openWithQueue(t *testing.T, queue string, names ...string) *cluster.Cluster {
+func openWithQueue(t *testing.T, queueJSON string, nodeNames ...string) *cluster.Cluster {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, queue)
+		_, _ = io.WriteString(w, queueJSON)
 	}))
 	t.Cleanup(server.Close)
 	serverURL, err := url.Parse(server.URL)
@@ -28,7 +28,7 @@ func openWithQueue(t *testing.T, queue string, names ...string) *cluster.Cluster
 	port, err := strconv.Atoi(serverURL.Port())
 	require.NoError(t, err)
 	var nodes []topology.NodeOutput
-	for _, name := range names {
+	for _, name := range nodeNames {
 		nodes = append(nodes, topology.NodeOutput{Name: name, NodeName: "rabbit@" + name, ManagementPort: port})
 	}
 	c, err := cluster.Open(topology.Outputs{ManagementURL: server.URL, Nodes: nodes})

@@ -28,8 +28,8 @@ import (
 // immediately, so the volume is intact whenever the disk is unmounted.
 
 const (
-	// startTimeout is how long a disk's container may take to start on a slow machine.
-	startTimeout = 2 * time.Minute
+	// diskStartTimeout is how long a disk's container may take to start on a slow machine.
+	diskStartTimeout = 2 * time.Minute
 	// unmountGrace is how long a disk may take to be unmounted.
 	unmountGrace = 30 * time.Second
 )
@@ -102,9 +102,9 @@ func mountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput
 	if err != nil {
 		return fmt.Errorf("putting %s on a faulty disk: %w", node.Name, err)
 	}
-	err = wait.Within(ctx, startTimeout, pollInterval, "the faulty disk of "+node.Name,
+	err = wait.Within(ctx, diskStartTimeout, pollInterval, "the faulty disk of "+node.Name,
 		func(ctx context.Context) error {
-			if err := checkRunning(ctx, c, id); err != nil {
+			if err := checkDiskContainerRunning(ctx, c, id); err != nil {
 				return wait.Abort(err)
 			}
 			_, err := sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Status})
@@ -116,8 +116,9 @@ func mountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput
 	return nil
 }
 
-// checkRunning returns an error that includes the container's logs if a disk's container has exited.
-func checkRunning(ctx context.Context, c *cluster.Cluster, id string) error {
+// checkDiskContainerRunning returns an error that includes the container's logs if a disk's container has
+// exited.
+func checkDiskContainerRunning(ctx context.Context, c *cluster.Cluster, id string) error {
 	state, err := c.State(ctx, id)
 	if err != nil {
 		return err

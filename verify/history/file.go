@@ -75,10 +75,10 @@ func (h History) recordCount() int {
 func read(r io.Reader) (History, error) {
 	var h History
 	expectedRecords := 0
-	lines := json.NewDecoder(bufio.NewReader(r))
+	decoder := json.NewDecoder(bufio.NewReader(r))
 	for n := 1; ; n++ {
 		var l line
-		switch err := lines.Decode(&l); {
+		switch err := decoder.Decode(&l); {
 		case errors.Is(err, io.EOF) && h.recordCount() < expectedRecords:
 			return History{}, fmt.Errorf("the file is incomplete: it contains %d of %d records. Copy it again",
 				h.recordCount(), expectedRecords)

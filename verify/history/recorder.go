@@ -18,9 +18,9 @@ type Recorder struct {
 	counts    Counts
 	messages  map[string]messageState // keyed by message ID
 	// activity is keyed by the name of a path, which is a route by which clients connect to the cluster.
-	activity map[string]pathActivity
-	missing  int // the number of confirmed messages that have not been delivered
-	audience Audience
+	activity     map[string]pathActivity
+	missingCount int // the number of confirmed messages that have not been delivered
+	audience     Audience
 	// pathIndexes maps each path to the position of its bit in messageState.receivers. It is set only if the
 	// audience is Everyone. Otherwise every lookup yields 0, so that all paths share bit 0.
 	pathIndexes map[string]int
@@ -146,10 +146,10 @@ func (r *Recorder) updateMessage(id string, update messageState) {
 	}
 	r.messages[id] = after
 	if r.isMissing(before) {
-		r.missing--
+		r.missingCount--
 	}
 	if r.isMissing(after) {
-		r.missing++
+		r.missingCount++
 	}
 }
 
@@ -276,7 +276,7 @@ func (r *Recorder) Counts() Counts {
 func (r *Recorder) Missing() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.missing
+	return r.missingCount
 }
 
 // SilentPaths returns the paths on which no message has been confirmed, or no message has been delivered.
@@ -287,9 +287,10 @@ func (r *Recorder) SilentPaths() []string {
 	defer r.mu.Unlock()
 	var silent []string
 	hasDelivery := func(path string) bool { return r.activity[path].delivered }
-	anyDelivery := r.audience == SingleActiveConsumer && slices.ContainsFunc(r.history.Paths, hasDelivery)
+	activeConsumerReceived := r.audience == SingleActiveConsumer &&
+		slices.ContainsFunc(r.history.Paths, hasDelivery)
 	for _, path := range r.history.Paths {
-		if !r.activity[path].confirmed || !hasDelivery(path) && !anyDelivery {
+		if !r.activity[path].confirmed || !hasDelivery(path) && !activeConsumerReceived {
 			silent = append(silent, path)
 		}
 	}

@@ -38,10 +38,10 @@ func renderJUnit(r Run) ([]byte, error) {
 	suite := junitSuite{
 		Name: "warren verify " + r.Stack, Tests: len(r.Scenarios), Failures: r.Count(Failed),
 		Skipped: r.Count(Skipped),
-		Time:    seconds(r.Took), Started: r.Started.UTC().Format("2006-01-02T15:04:05"),
+		Time:    formatJUnitSeconds(r.Took), Started: r.Started.UTC().Format("2006-01-02T15:04:05"),
 	}
 	for _, s := range r.Scenarios {
-		c := junitCase{Suite: suite.Name, Name: s.Name, Time: seconds(s.Took)}
+		c := junitCase{Suite: suite.Name, Name: s.Name, Time: formatJUnitSeconds(s.Took)}
 		switch s.Status() {
 		case Skipped:
 			c.Skipped = &junitMessage{Message: s.Skipped}
@@ -82,5 +82,5 @@ func failureDetails(s Scenario) string {
 	return strings.Join(lines, "\n")
 }
 
-// seconds formats a duration as JUnit expects it, as a decimal number of seconds.
-func seconds(d time.Duration) string { return fmt.Sprintf("%.3f", d.Seconds()) }
+// formatJUnitSeconds formats a duration as JUnit expects it, as a decimal number of seconds.
+func formatJUnitSeconds(d time.Duration) string { return fmt.Sprintf("%.3f", d.Seconds()) }

@@ -27,9 +27,9 @@ type MemoryUsage struct {
 // These constants define the layout of the memory plot, in SVG units. memoryTop is the margin above the
 // plot area, and memoryHeight is the height of that area.
 const (
-	memoryTop    = 14.0
-	memoryHeight = 200.0
-	memoryLegend = 20.0 // the height of a line of the legend
+	memoryTop          = 14.0
+	memoryHeight       = 200.0
+	memoryLegendHeight = 20.0 // the height of a line of the legend
 )
 
 // MemorySVG plots memory usage over time, with one line for each process. The scenarios are shaded in the
@@ -45,18 +45,18 @@ func (r Run) MemorySVG() template.HTML {
 	}
 
 	const mebibyte = 1 << 20
-	top := niceCeiling(float64(peak)/mebibyte, 1, 1.5, 2, 3, 4, 5, 6, 8)
+	axisMaxMiB := niceCeiling(float64(peak)/mebibyte, 1, 1.5, 2, 3, 4, 5, 6, 8)
 	x := func(offset time.Duration) float64 {
 		return plotLeft + (plotRight-plotLeft)*min(float64(offset)/float64(end), 1)
 	}
 	y := func(bytes uint64) float64 {
-		return memoryTop + memoryHeight*(1-float64(bytes)/mebibyte/top)
+		return memoryTop + memoryHeight*(1-float64(bytes)/mebibyte/axisMaxMiB)
 	}
 	bottom := memoryTop + memoryHeight
 
 	d := &drawing{}
 	fmt.Fprintf(d, `<svg viewBox="0 0 %.0f %.0f" role="img" aria-label="Memory over time">`, plotWidth,
-		bottom+34+memoryLegend)
+		bottom+34+memoryLegendHeight)
 	for _, s := range r.Scenarios {
 		from := s.Started.Sub(r.Started)
 		// The CSS class "coming" is a light shade.
@@ -64,7 +64,7 @@ func (r Run) MemorySVG() template.HTML {
 	}
 	for _, share := range []float64{0, 0.5, 1} {
 		d.line("grid", plotLeft, memoryTop+memoryHeight*(1-share), plotRight, memoryTop+memoryHeight*(1-share))
-		d.text("tick", plotLeft-8, memoryTop+memoryHeight*(1-share)+4, fmt.Sprintf("%g MiB", top*share))
+		d.text("tick", plotLeft-8, memoryTop+memoryHeight*(1-share)+4, fmt.Sprintf("%g MiB", axisMaxMiB*share))
 	}
 	for i, m := range r.Memory {
 		if len(m.Samples) == 0 {

@@ -90,12 +90,12 @@ func (r Run) SpeedNote() string {
 		return ""
 	}
 	// The note shows the effect by scaling one limit as an example.
-	const baseLimit = 5 * time.Second
+	const exampleLimit = 5 * time.Second
 	limits := "The standard outage limits apply."
-	if limit := checker.ScaleLimit(baseLimit, r.Speed); limit > baseLimit {
+	if limit := checker.ScaleLimit(exampleLimit, r.Speed); limit > exampleLimit {
 		limits = fmt.Sprintf("Outage limits are extended accordingly: %s instead of %s, and other limits in "+
 			"proportion.",
-			Duration(limit), Duration(baseLimit))
+			Duration(limit), Duration(exampleLimit))
 	}
 	return fmt.Sprintf("On this machine, one node took %s to restart, and undisturbed traffic paused for up to "+
 		"%s. %s", Duration(r.Speed.Restart), Duration(r.Speed.Gap), limits)
@@ -206,9 +206,9 @@ func (r Run) Paths() []string {
 	return paths
 }
 
-// path returns the result of one path, or of all paths together if name is "". It reports false if no
+// pathResult returns the result of one path, or of all paths together if name is "". It reports false if no
 // message was published on the path.
-func (s Scenario) path(name string) (checker.PathResult, bool) {
+func (s Scenario) pathResult(name string) (checker.PathResult, bool) {
 	if name == "" {
 		return s.Verdict.Overall, s.Verdict.Attempted > 0
 	}

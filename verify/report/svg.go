@@ -119,12 +119,12 @@ func (d *drawing) rates() {
 	c := d.chart
 	// Limit the scale to about 1.3 times the highest publish rate. Otherwise, a backlog that is delivered all
 	// at once would cause a peak that flattens the rest of the plot.
-	published, peak := 1.0, 1.0
+	peakPublishRate, peak := 1.0, 1.0
 	for i := range c.Attempted {
-		published = max(published, c.perSecond(c.Attempted[i]))
+		peakPublishRate = max(peakPublishRate, c.perSecond(c.Attempted[i]))
 		peak = max(peak, c.perSecond(c.Confirmed[i]), c.perSecond(c.Delivered[i]))
 	}
-	top := niceCeiling(min(max(published, peak), 1.3*published), 1, 1.5, 2, 3, 4, 5, 6, 8)
+	top := niceCeiling(min(max(peakPublishRate, peak), 1.3*peakPublishRate), 1, 1.5, 2, 3, 4, 5, 6, 8)
 	clipped := peak > top
 	y := func(rate float64) float64 { return rateTop + rateHeight*(1-min(rate, top)/top) }
 	for _, share := range []float64{0, 0.5, 1} {
@@ -168,15 +168,15 @@ func (d *drawing) latencies() {
 			low, high = min(low, milliseconds(c.Median[i])), max(high, milliseconds(c.Max[i]))
 		}
 	}
-	from, to := math.Floor(math.Log10(max(low, 0.1))), math.Ceil(math.Log10(high))
+	minExponent, maxExponent := math.Floor(math.Log10(max(low, 0.1))), math.Ceil(math.Log10(high))
 	y := func(t time.Duration) float64 {
-		share := (math.Log10(max(milliseconds(t), 0.1)) - from) / (to - from)
+		share := (math.Log10(max(milliseconds(t), 0.1)) - minExponent) / (maxExponent - minExponent)
 		return latencyTop + latencyHeight*(1-min(max(share, 0), 1))
 	}
-	for power := from; power <= to; power++ {
+	for power := minExponent; power <= maxExponent; power++ {
 		t := time.Duration(math.Pow(10, power) * float64(time.Millisecond))
 		d.line("grid", plotLeft, y(t), plotRight, y(t))
-		d.text("tick", plotLeft-8, y(t)+4, decade(power))
+		d.text("tick", plotLeft-8, y(t)+4, powerOfTenLabel(power))
 	}
 	d.text("axis", 0, latencyTop+14, "publish to")
 	d.text("axis", 0, latencyTop+29, "confirm")
@@ -192,8 +192,8 @@ func (d *drawing) latencies() {
 	}
 }
 
-// decade returns the axis label for 10^power milliseconds.
-func decade(power float64) string {
+// powerOfTenLabel returns the axis label for 10^power milliseconds.
+func powerOfTenLabel(power float64) string {
 	if power < 3 {
 		return fmt.Sprintf("%g ms", math.Pow(10, power))
 	}

@@ -62,9 +62,9 @@ func Print(w io.Writer, r Run) error {
 		v := s.Verdict
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", Number(v.Acknowledged), Number(v.Lost.Count),
 			Number(v.Unknown),
-			s.pause("", confirmPause), s.pause(history.LoadBalancer, confirmPause),
-			s.pause(history.AnyNode, confirmPause),
-			s.pause("", deliveryPause), s.recovery())
+			s.formatLongestPause("", confirmPause), s.formatLongestPause(history.LoadBalancer, confirmPause),
+			s.formatLongestPause(history.AnyNode, confirmPause),
+			s.formatLongestPause("", deliveryPause), s.formatRecovery())
 		if hasAlerts {
 			fmt.Fprintf(table, "\t%s", s.Alert())
 		}
@@ -141,12 +141,12 @@ func (s Scenario) Summary() string {
 	for _, f := range s.Verdict.Faults {
 		longest = max(longest, f.QueuePause)
 	}
-	detail := "load balancer " + s.pause(history.LoadBalancer, confirmPause)
+	detail := "load balancer " + s.formatLongestPause(history.LoadBalancer, confirmPause)
 	if longest > 0 {
 		detail = "a single queue " + Duration(longest)
 	}
 	return fmt.Sprintf(", %s confirmed, %s lost, longest time without a confirm %s (%s), recovered in %s",
-		Number(s.Verdict.Acknowledged), Number(s.Verdict.Lost.Count), s.pause("", confirmPause),
+		Number(s.Verdict.Acknowledged), Number(s.Verdict.Lost.Count), s.formatLongestPause("", confirmPause),
 		detail, Duration(s.Recovery))
 }
 
@@ -190,18 +190,19 @@ const (
 	deliveryPause
 )
 
-// recovery formats the time until the cluster was fully healthy, or returns "-" if it did not recover.
-func (s Scenario) recovery() string {
+// formatRecovery formats the time until the cluster was fully healthy, or returns "-" if it did not recover.
+func (s Scenario) formatRecovery() string {
 	if s.Recovery == 0 {
 		return "-"
 	}
 	return Duration(s.Recovery)
 }
 
-// pause formats the longest pause on a path, or returns "-" if the path had no traffic. A path is a way for
-// clients to connect, and "" stands for all paths together. The kind is confirmPause or deliveryPause.
-func (s Scenario) pause(path string, kind int) string {
-	p, ok := s.path(path)
+// formatLongestPause formats the longest pause on a path, or returns "-" if the path had no traffic. A path
+// is a way for clients to connect, and "" stands for all paths together. The kind is confirmPause or
+// deliveryPause.
+func (s Scenario) formatLongestPause(path string, kind int) string {
+	p, ok := s.pathResult(path)
 	switch {
 	case !ok:
 		return "-"

@@ -41,7 +41,7 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{
 		return s.cell(path, func(p checker.PathResult) checker.Availability { return p.Deliveries })
 	},
 	"p99": func(s Scenario) string {
-		p, _ := s.path(history.LoadBalancer)
+		p, _ := s.pathResult(history.LoadBalancer)
 		return Duration(p.ConfirmLatency.P99)
 	},
 	// more returns how many messages are counted but not listed by ID.
@@ -68,7 +68,7 @@ type cell struct {
 // cell returns the table cell for the longest pause on a path, which is a way for clients to connect. The
 // availability function selects whether that is a pause in confirms or in deliveries.
 func (s Scenario) cell(path string, availability func(checker.PathResult) checker.Availability) cell {
-	p, ok := s.path(path)
+	p, ok := s.pathResult(path)
 	if !ok {
 		return cell{Text: "–", Class: "none"}
 	}

@@ -15,7 +15,7 @@ import (
 	"warren/verify/history"
 )
 
-func fires(alert string, from, to time.Duration) checker.FiredAlert {
+func firedBetween(alert string, from, to time.Duration) checker.FiredAlert {
 	return checker.FiredAlert{Alert: alert, Span: history.Span{From: from, To: to}}
 }
 
@@ -33,7 +33,8 @@ func TestFiredAlertsAreSplitAtGaps(t *testing.T) {
 		{Metric: model.Metric{"alertname": "NoMajority"}, Values: samplesAt(22)},
 	}, started)
 	assert.Equal(t, []checker.FiredAlert{
-		fires("NodeDown", 20*s, 30*s), fires("NoMajority", 22*s, 22*s), fires("NodeDown", 60*s, 65*s),
+		firedBetween("NodeDown", 20*s, 30*s), firedBetween("NoMajority", 22*s, 22*s),
+		firedBetween("NodeDown", 60*s, 65*s),
 	}, fired)
 }
 
@@ -49,15 +50,15 @@ func TestFailingDiskRequiresNodeOrReplicaAlert(t *testing.T) {
 	check := func(fired ...checker.FiredAlert) ([]checker.AlertOutcome, []checker.Violation) {
 		return checker.CheckAlerts(h, fired, map[string]checker.AlertExpectation{f.Name: f.Alerts})
 	}
-	nodeDown := fires("NodeDown", 140*s, 230*s)
-	serverDown := fires("ServerDown", 140*s, 230*s)
+	nodeDown := firedBetween("NodeDown", 140*s, 230*s)
+	serverDown := firedBetween("ServerDown", 140*s, 230*s)
 	outcomes, violations := check(nodeDown)
 	assert.Empty(t, violations)
 	// The alert fired at 140 s, which is 130 s after the fault was injected.
 	assert.Equal(t, []checker.AlertOutcome{
 		{Fault: f.Name, Alert: "NodeDown", After: 130 * s, Fired: true, Within: checker.AfterRestart},
 	}, outcomes, "an alert that satisfies two requirements is listed once")
-	_, violations = check(serverDown, fires("ReplicasOffline", 160*s, 230*s))
+	_, violations = check(serverDown, firedBetween("ReplicasOffline", 160*s, 230*s))
 	assert.Empty(t, violations)
 	_, violations = check(serverDown)
 	require.Len(t, violations, 1)
@@ -79,7 +80,7 @@ func TestFaultsNameExistingAlerts(t *testing.T) {
 			assert.Contains(t, alerts, alert, f.Name)
 		}
 		for _, m := range f.Alerts.Must {
-			for _, alert := range append([]string{m.Alert}, m.Or...) {
+			for _, alert := range append([]string{m.Alert}, m.Alternatives...) {
 				// m.Within is the time by which the alert must have fired. It must exceed the rule's own waiting time
 				// (For) plus two evaluations of the rule.
 				assert.Greater(t, m.Within, alerts[alert].For+2*AlertStep, "%s must leave %s time to fire", f.Name, alert)

@@ -109,9 +109,9 @@ func TestShortSelectionPasses(t *testing.T) {
 // Every workload must meet its guarantee when the leader of its queue is killed.
 func TestWorkloads(t *testing.T) {
 	c := livetest.Open(t)
-	killed, err := Select(fault.All(), []string{"leader-killed"})
+	faults, err := Select(fault.All(), []string{"leader-killed"})
 	require.NoError(t, err)
-	killed[0].Expect = checker.Expectation{} // Do not limit the outage.
+	faults[0].Expect = checker.Expectation{} // Do not limit the outage.
 	for _, w := range traffic.Workloads() {
 		t.Run(w.Name, func(t *testing.T) {
 			if err := w.CheckSupported(c.Outputs().RabbitMQSeries); err != nil {
@@ -121,7 +121,7 @@ func TestWorkloads(t *testing.T) {
 			rig.Traffic.Rate = 20
 			limits := busyMachineLimits()
 			limits.Drain = 30 * time.Second
-			result, h := runOnCluster(t, rig, Single(killed[0], 0), limits)
+			result, h := runOnCluster(t, rig, Single(faults[0], 0), limits)
 			v := result.Verdict
 			t.Logf("%d confirmed, %d lost, %d nacked, %d recovered, %d delivered %d times; no confirm for %s, no "+
 				"delivery for %s", v.Acknowledged, v.Lost.Count, v.Nacked, v.Recovered.Count, v.Delivered, v.Deliveries,
@@ -195,10 +195,10 @@ func TestProducerWithoutConfirmsLosesMessages(t *testing.T) {
 	rig.Traffic.Rate = 250 // More messages in flight means more are lost.
 	limits := busyMachineLimits()
 	limits.Drain = 5 * time.Second
-	killed, err := Select(fault.All(), []string{"all-nodes-killed"})
+	faults, err := Select(fault.All(), []string{"all-nodes-killed"})
 	require.NoError(t, err)
-	killed[0].Expect = checker.Expectation{} // Without confirms, sending succeeds even without a quorum.
-	result, _ := runOnCluster(t, rig, Single(killed[0], 0), limits)
+	faults[0].Expect = checker.Expectation{} // Without confirms, sending succeeds even without a quorum.
+	result, _ := runOnCluster(t, rig, Single(faults[0], 0), limits)
 
 	require.Empty(t, result.Error)
 	requireLost(t, result)

@@ -46,11 +46,11 @@ func Overlapping(
 	if maxImpaired < 0 || maxImpaired > len(nodes) {
 		return Scenario{}, fmt.Errorf("cannot impair %d nodes at once: the stack has %d", maxImpaired, len(nodes))
 	}
-	plan := randomSchedule(faults, nodes, maxImpaired, length, seed)
-	if len(plan) == 0 {
+	schedule := randomSchedule(faults, nodes, maxImpaired, length, seed)
+	if len(schedule) == 0 {
 		return Scenario{}, fmt.Errorf("%s is too short for a fault", length)
 	}
-	s := FromSchedule(fmt.Sprintf("overlap-%d", seed), plan)
+	s := FromSchedule(fmt.Sprintf("overlap-%d", seed), schedule)
 	s.Plan.MaxImpaired = maxImpaired
 	s.Plan.ReplayCommand = fmt.Sprintf(
 		"warren verify --stack %s --overlap %d --duration %s --seed %d --rate %g --size %d",
@@ -86,11 +86,11 @@ func availableOverlappingFaults(ctx context.Context, c *cluster.Cluster) (possib
 }
 
 // FromSchedule returns a scenario that runs a schedule of overlapping faults.
-func FromSchedule(name string, plan Schedule) Scenario {
+func FromSchedule(name string, schedule Schedule) Scenario {
 	return Scenario{
 		Name:        name,
-		Description: fmt.Sprintf("%d overlapping faults: %s.", len(plan), plan),
-		Plan:        &Plan{Schedule: plan},
+		Description: fmt.Sprintf("%d overlapping faults: %s.", len(schedule), schedule),
+		Plan:        &Plan{Schedule: schedule},
 	}
 }
 

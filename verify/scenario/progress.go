@@ -24,14 +24,14 @@ type Progress struct {
 const tickInterval = 250 * time.Millisecond
 
 // reportProgress passes a snapshot to the Progress callback, if there is one.
-func (e *execution) reportProgress(changed bool) {
+func (e *execution) reportProgress(phaseChanged bool) {
 	if e.Progress == nil {
 		return
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.Progress(Progress{Scenario: e.scenario.Name, Phase: e.currentPhase, Elapsed: e.recorder.Now(),
-		PhaseChanged: changed, Counts: e.recorder.Counts()})
+		PhaseChanged: phaseChanged, Counts: e.recorder.Counts()})
 }
 
 // startProgressTicker reports progress periodically until the returned function is called.
@@ -59,9 +59,9 @@ func (e *execution) startProgressTicker() (stop func()) {
 // Printer shows the progress of a run. On a terminal, it updates a single status line. Otherwise, it prints
 // one line for each phase.
 type Printer struct {
-	out      io.Writer
-	terminal bool
-	total    int
+	out           io.Writer
+	isTerminal    bool
+	scenarioCount int
 
 	number   int // the number of the current scenario, starting at 1
 	scenario string
@@ -78,8 +78,8 @@ type confirmSample struct {
 
 // NewPrinter returns a Printer for a run with the given total number of scenarios. Pass 0 if the total is
 // not known.
-func NewPrinter(out io.Writer, terminal bool, total int) *Printer {
-	return &Printer{out: out, terminal: terminal, total: total}
+func NewPrinter(out io.Writer, isTerminal bool, total int) *Printer {
+	return &Printer{out: out, isTerminal: isTerminal, scenarioCount: total}
 }
 
 // Show displays a progress update.
@@ -100,7 +100,7 @@ func (p *Printer) Show(update Progress) {
 		line += fmt.Sprintf(", %.0f confirmed/s, %d unconfirmed", p.rate(), update.Counts.Pending)
 	}
 	switch {
-	case p.terminal:
+	case p.isTerminal:
 		padding := strings.Repeat(" ", max(0, p.width-len(line)))
 		p.width = len(line)
 		fmt.Fprintf(p.out, "\r%s%s", line, padding)
@@ -111,7 +111,7 @@ func (p *Printer) Show(update Progress) {
 
 // Done prints the outcome of a scenario on a line of its own.
 func (p *Printer) Done(result report.Scenario) {
-	if p.terminal {
+	if p.isTerminal {
 		fmt.Fprintf(p.out, "\r%s\r", strings.Repeat(" ", p.width))
 		p.width = 0
 	}
@@ -125,10 +125,10 @@ func (p *Printer) Done(result report.Scenario) {
 
 // position formats the number of the current scenario, and the total if it is known.
 func (p *Printer) position() string {
-	if p.total == 0 {
+	if p.scenarioCount == 0 {
 		return fmt.Sprintf("[%d]", p.number)
 	}
-	return fmt.Sprintf("[%d/%d]", p.number, p.total)
+	return fmt.Sprintf("[%d/%d]", p.number, p.scenarioCount)
 }
 
 // rate returns the number of confirms per second over the last second.

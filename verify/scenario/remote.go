@@ -183,7 +183,7 @@ func (r RemoteRig) Prepare(ctx context.Context, _ string) (fault.Target, error) 
 			return err
 		}
 		for _, q := range r.queue().Family() {
-			_, err := channel.QueueDeclare(q.Name, true, false, false, false, amqp.Table(q.Table()))
+			_, err := channel.QueueDeclare(q.Name, true, false, false, false, amqp.Table(q.DeclareArguments()))
 			if err != nil {
 				return err
 			}

@@ -33,12 +33,12 @@ func TestQuorumQueuesHaveAReplicaOnEachNode(t *testing.T) {
 	family := rig.queue("x").Family()
 	require.Len(t, family, 3)
 	for _, q := range family {
-		assert.Equal(t, 5, q.Table()["x-quorum-initial-group-size"], q.Name)
+		assert.Equal(t, 5, q.DeclareArguments()["x-quorum-initial-group-size"], q.Name)
 	}
 	assert.Equal(t, "a quorum queue with 5 replicas", NewRun(rig, 0).Queue)
 
 	rig.Queue = traffic.Queue{Type: topology.ClassicQueue}
-	assert.NotContains(t, rig.queue("x").Table(), "x-quorum-initial-group-size")
+	assert.NotContains(t, rig.queue("x").DeclareArguments(), "x-quorum-initial-group-size")
 }
 
 func TestUnreachableHostDoesNotPreventHealingOthers(t *testing.T) {

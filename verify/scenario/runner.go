@@ -221,16 +221,16 @@ func (e *execution) run(ctx context.Context) (err error) {
 	}
 
 	e.startPhase("connect")
-	flow, err := e.Rig.Start(target, e.recorder)
+	running, err := e.Rig.Start(target, e.recorder)
 	if err != nil {
 		return fmt.Errorf("starting the traffic: %w", err)
 	}
 	defer func() {
 		closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), e.Limits.Settle)
 		defer cancel()
-		err = errors.Join(err, flow.Close(closeCtx))
+		err = errors.Join(err, running.Close(closeCtx))
 	}()
-	if err := wait.WithTimeout(ctx, e.Limits.Flow, flow.Ready); err != nil {
+	if err := wait.WithTimeout(ctx, e.Limits.Flow, running.Ready); err != nil {
 		return err
 	}
 	e.recorder.TrafficStarts()
@@ -249,7 +249,7 @@ func (e *execution) run(ctx context.Context) (err error) {
 	if ctx.Err() != nil {
 		return err
 	}
-	return errors.Join(err, e.finish(ctx, flow, recovered))
+	return errors.Join(err, e.finish(ctx, running, recovered))
 }
 
 // runFaults runs the measured part of the scenario: the warm-up, the faults, and the cool-down.
@@ -365,13 +365,13 @@ func (r Runner) healAll(ctx context.Context) error { return Heal(ctx, r.Rig, r.L
 
 // finish stops the producers and drains the queues. If the cluster has not recovered, missing messages may
 // be on the disk of a node that is still down, so they are not counted as lost.
-func (e *execution) finish(ctx context.Context, flow RunningTraffic, recovered bool) error {
+func (e *execution) finish(ctx context.Context, running RunningTraffic, recovered bool) error {
 	e.startPhase("drain")
 	e.recorder.TrafficStops()
-	if err := wait.WithTimeout(ctx, e.Limits.Settle, flow.StopProducers); err != nil {
+	if err := wait.WithTimeout(ctx, e.Limits.Settle, running.StopProducers); err != nil {
 		return fmt.Errorf("stopping the producers: %w", err)
 	}
-	missing, err := flow.Drain(ctx, e.Limits.Drain)
+	missing, err := running.Drain(ctx, e.Limits.Drain)
 	if err != nil {
 		return err
 	}

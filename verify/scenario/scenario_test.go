@@ -36,9 +36,9 @@ type fakeRig struct {
 	prepareErr error // returned by Prepare
 	healErr    error // returned by HealAll
 
-	mu    sync.Mutex
-	calls []string
-	flow  *fakeTraffic
+	mu      sync.Mutex
+	calls   []string
+	traffic *fakeTraffic
 }
 
 // recordCall records a call to the rig under the given name.
@@ -97,9 +97,9 @@ func (r *fakeRig) Logs(context.Context, time.Time, time.Time) []report.Log {
 
 func (r *fakeRig) Start(_ fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
 	recorder.SetWorkload("quorum", history.Anyone)
-	r.flow = &fakeTraffic{recorder: recorder, dropsFirst: r.dropsFirst, stop: make(chan struct{})}
-	r.flow.running.Go(r.flow.run)
-	return r.flow, nil
+	r.traffic = &fakeTraffic{recorder: recorder, dropsFirst: r.dropsFirst, stop: make(chan struct{})}
+	r.traffic.running.Go(r.traffic.run)
+	return r.traffic, nil
 }
 
 // fakeTraffic publishes, confirms and delivers a message every millisecond.
@@ -236,10 +236,10 @@ func TestFaultThatDoesNotHealFailsTheScenario(t *testing.T) {
 	assert.Zero(t, h.Faults[0].Healed)
 }
 
-// busyRig fails the first call to HealAll.
-type busyRig struct{ fakeRig }
+// flakyHealRig fails the first call to HealAll.
+type flakyHealRig struct{ fakeRig }
 
-func (r *busyRig) HealAll(ctx context.Context) error {
+func (r *flakyHealRig) HealAll(ctx context.Context) error {
 	if err := r.fakeRig.HealAll(ctx); err != nil || r.callCount("heal all") > 1 {
 		return err
 	}
@@ -256,7 +256,7 @@ func TestHealingAllIsRetried(t *testing.T) {
 			"first": injecting(&fakeInjection{}), "second": injecting(stuck)}),
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			rig := &busyRig{}
+			rig := &flakyHealRig{}
 			result, _ := fastRunner(rig).Run(t.Context(), s)
 			assert.Contains(t, result.Error, "cannot")
 			assert.NotContains(t, result.Error, "the engine does not respond")

@@ -60,9 +60,9 @@ func randomSchedule(
 	between := func(low, high time.Duration) time.Duration {
 		return low + time.Duration(random.Int64N(int64(max(high-low, 1))))
 	}
-	var plan Schedule
+	var schedule Schedule
 	for now := between(0, longestGap); now < length; now += between(shortestGap, longestGap) {
-		impaired, busyGroups := plan.inUseAt(now)
+		impaired, busyGroups := schedule.inUseAt(now)
 		free := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
 			return slices.Contains(impaired, node)
 		})
@@ -81,23 +81,23 @@ func randomSchedule(
 		if f.Overlap.OnNode {
 			e.Node = free[random.IntN(len(free))]
 		}
-		plan = append(plan, e)
+		schedule = append(schedule, e)
 	}
-	return plan
+	return schedule
 }
 
 // inUseAt returns the nodes that are impaired or recovering at a given time, and the exclusive resources
 // (see Entry.group) that faults are using then. All entries of s must start at or before that time.
-func (s Schedule) inUseAt(now time.Duration) (impaired, busy []string) {
+func (s Schedule) inUseAt(now time.Duration) (impaired, busyGroups []string) {
 	for _, e := range s {
 		if e.Node != "" && now < e.To+recoveryTime {
 			impaired = append(impaired, e.Node)
 		}
 		if e.group != "" && now < e.To {
-			busy = append(busy, e.group)
+			busyGroups = append(busyGroups, e.group)
 		}
 	}
-	return impaired, busy
+	return impaired, busyGroups
 }
 
 // startingAtZero returns a copy of the schedule, shifted so that its first fault starts immediately.
@@ -143,14 +143,14 @@ func shrinkSchedule(failing Schedule, fails func(Schedule) (bool, error)) (Sched
 // findFailingSubset splits a schedule into the given number of parts, and returns a smaller schedule that
 // fails. It tries each part by itself, and then the schedule without each part. It returns nil if none of
 // these fails.
-func findFailingSubset(plan Schedule, parts int, fails func(Schedule) (bool, error)) (Schedule, error) {
+func findFailingSubset(schedule Schedule, parts int, fails func(Schedule) (bool, error)) (Schedule, error) {
 	var candidates []Schedule
 	var complements []Schedule
 	for i := range parts {
-		from, to := i*len(plan)/parts, (i+1)*len(plan)/parts
-		candidates = append(candidates, plan[from:to])
+		from, to := i*len(schedule)/parts, (i+1)*len(schedule)/parts
+		candidates = append(candidates, schedule[from:to])
 		if parts > 2 { // With two parts, each is already the complement of the other.
-			complements = append(complements, slices.Concat(plan[:from], plan[to:]))
+			complements = append(complements, slices.Concat(schedule[:from], schedule[to:]))
 		}
 	}
 	for _, candidate := range append(candidates, complements...) {

@@ -65,30 +65,31 @@ func violatedBounds(plan Schedule, args scheduleArgs) []string {
 		overlaps[f.Name] = f.Overlap
 	}
 	var problems []string
-	add := func(violated bool, problem string) {
+	addIf := func(violated bool, problem string) {
 		if violated && !slices.Contains(problems, problem) {
 			problems = append(problems, problem)
 		}
 	}
 	for i, e := range plan {
 		overlap := overlaps[e.Fault]
-		add(e.To-e.From < overlap.Shortest || e.To-e.From > overlap.Longest, "a fault is too short or too long")
-		add(e.To > args.length, "a fault ends after the plan")
-		add(i > 0 && e.From < plan[i-1].From, "the faults are not ordered by start time")
-		add(overlap.OnNode != (e.Node != ""), "a fault's node does not match OnNode")
+		addIf(e.To-e.From < overlap.Shortest || e.To-e.From > overlap.Longest, "a fault is too short or too long")
+		addIf(e.To > args.length, "a fault ends after the plan")
+		addIf(i > 0 && e.From < plan[i-1].From, "the faults are not ordered by start time")
+		addIf(overlap.OnNode != (e.Node != ""), "a fault's node does not match OnNode")
 		// Examine the moment at which e starts. A node counts as impaired until recoveryTime after its fault has
 		// ended.
 		impaired := map[string]bool{}
-		for j, o := range plan {
-			if o.Node != "" && o.From <= e.From && e.From < o.To+recoveryTime {
-				add(j != i && o.Node == e.Node, "a node has two faults at once")
-				impaired[o.Node] = true
+		for j, otherEntry := range plan {
+			if otherEntry.Node != "" && otherEntry.From <= e.From && e.From < otherEntry.To+recoveryTime {
+				addIf(j != i && otherEntry.Node == e.Node, "a node has two faults at once")
+				impaired[otherEntry.Node] = true
 			}
-			other := overlaps[o.Fault]
-			add(j != i && overlap.Group != "" && overlap.Group == other.Group && o.From <= e.From && e.From < o.To,
+			otherOverlap := overlaps[otherEntry.Fault]
+			addIf(j != i && overlap.Group != "" && overlap.Group == otherOverlap.Group && otherEntry.From <= e.From &&
+				e.From < otherEntry.To,
 				"two faults of a group at once")
 		}
-		add(len(impaired) > args.maxImpaired, "too many nodes are impaired at once")
+		addIf(len(impaired) > args.maxImpaired, "too many nodes are impaired at once")
 	}
 	return problems
 }
@@ -121,15 +122,15 @@ func TestPlansOverlap(t *testing.T) {
 	// At most two nodes are impaired at once, and 7 is an arbitrary seed.
 	plan := randomSchedule(testFaults, []string{"rabbit1", "rabbit2", "rabbit3"}, 2, 10*time.Minute, 7)
 	require.Greater(t, len(plan), 20)
-	overlaps := 0
+	overlappingPairs := 0
 	for i, e := range plan {
 		for _, o := range plan[:i] {
 			if e.From < o.To {
-				overlaps++
+				overlappingPairs++
 			}
 		}
 	}
-	assert.Greater(t, overlaps, 10, "%s", plan)
+	assert.Greater(t, overlappingPairs, 10, "%s", plan)
 }
 
 // Shrinking reruns subsets of a failing schedule. If the failure needs a particular set of faults, the

@@ -91,15 +91,15 @@ func availableWorkloads(series string) []traffic.Workload {
 // start of the round. The result is the given scenario with the next workload in turn, and with that
 // workload's name appended to its name. The seed increases by one in each round, so it determines whose
 // turn it is.
-func (cfg SoakConfig) round(plan Scenario, seed uint64, elapsed time.Duration) Scenario {
-	if plan.Plan != nil && cfg.isCalm(elapsed) {
-		plan = withoutRestarts(plan)
+func (cfg SoakConfig) round(s Scenario, seed uint64, elapsed time.Duration) Scenario {
+	if s.Plan != nil && cfg.isCalm(elapsed) {
+		s = withoutRestarts(s)
 	}
 	workload := cfg.Workloads[(seed-cfg.Seed)%uint64(len(cfg.Workloads))]
-	plan.Name += "-" + workload.Name
-	plan.Description = workload.String() + " " + plan.Description
-	plan.Rig = cfg.Rig.WithWorkload(workload)
-	return plan
+	s.Name += "-" + workload.Name
+	s.Description = workload.String() + " " + s.Description
+	s.Rig = cfg.Rig.WithWorkload(workload)
+	return s
 }
 
 // dropDetails removes the charts, events and logs from the rounds that passed. Otherwise, the memory usage
@@ -163,14 +163,14 @@ func calmTime(rounds []report.Scenario) time.Duration {
 // withoutRestarts returns a scenario in which each fault that restarts a container is replaced by one that
 // does not. It modifies the schedule of s in place.
 func withoutRestarts(s Scenario) Scenario {
-	plan := s.Plan.Schedule
+	schedule := s.Plan.Schedule
 	maxImpaired := s.Plan.MaxImpaired
-	for i, entry := range plan {
+	for i, entry := range schedule {
 		if f, _ := fault.Find(entry.Fault); f.Overlap.WithoutRestart != "" {
-			plan[i].Fault = f.Overlap.WithoutRestart
+			schedule[i].Fault = f.Overlap.WithoutRestart
 		}
 	}
-	s = FromSchedule(calmPrefix+strings.TrimPrefix(s.Name, "overlap-"), plan)
+	s = FromSchedule(calmPrefix+strings.TrimPrefix(s.Name, "overlap-"), schedule)
 	s.Plan.MaxImpaired = maxImpaired
 	return s
 }

@@ -85,9 +85,9 @@ func TestUncheckedMemoryIsReported(t *testing.T) {
 	require.Len(t, notes, 1)
 	assert.Contains(t, notes[0], "without a restart: load balancer, rabbit2.")
 
-	problems, laterNotes := checkMemory(series, true)
+	problems, longSoakNotes := checkMemory(series, true)
 	assert.Equal(t, notes, problems)
-	assert.Empty(t, laterNotes)
+	assert.Empty(t, longSoakNotes)
 
 	problems, notes = checkMemory(series[:1], true)
 	assert.Empty(t, problems)

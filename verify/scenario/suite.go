@@ -107,8 +107,8 @@ func (s Suite) RunAll(ctx context.Context, scenarios iter.Seq[Scenario]) (run re
 			run.Speed = h.Speed
 			s.Runner.Speed = h.Speed
 		}
-		injected := scenario.Plan != nil && len(h.Faults) > 0
-		if s.Shrink && injected && result.Status() == report.Failed && !interrupted(ctx) {
+		planInjectedFaults := scenario.Plan != nil && len(h.Faults) > 0
+		if s.Shrink && planInjectedFaults && result.Status() == report.Failed && !interrupted(ctx) {
 			result.Smallest = s.shrink(ctx, scenario, result)
 		}
 

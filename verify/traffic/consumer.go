@@ -94,7 +94,7 @@ func (t *Traffic) consume(name string, path Path, queue string, handle clients.H
 // Connecting, which adds no information: a client always connects after it has started or been
 // disconnected.
 func (t *Traffic) clientStateRecorder(name string) func(clients.StateChange) {
-	record := t.stateRecorder(name)
+	record := t.stateTextRecorder(name)
 	return func(s clients.StateChange) {
 		switch s.To {
 		case clients.Connecting:
@@ -106,8 +106,8 @@ func (t *Traffic) clientStateRecorder(name string) func(clients.StateChange) {
 	}
 }
 
-// stateRecorder returns a function that records a client's new state and the reason for it.
-func (t *Traffic) stateRecorder(name string) func(state string, err error) {
+// stateTextRecorder returns a function that records a client's new state and the reason for it.
+func (t *Traffic) stateTextRecorder(name string) func(state string, err error) {
 	return func(state string, err error) {
 		if err != nil {
 			state += ": " + err.Error()

@@ -202,12 +202,12 @@ func (t *Traffic) startDeclaring(producerCtx context.Context, path Path) {
 	if !path.hasOneAddress() {
 		return
 	}
-	connections := 0
+	connectionCount := 0
 	work := func(conn *plainConn) error {
 		target := contest{path: path}
 		if t.config.Cluster == nil {
-			target.number = connections
-			connections++
+			target.number = connectionCount
+			connectionCount++
 		}
 		if target.number >= maxContests {
 			<-producerCtx.Done()

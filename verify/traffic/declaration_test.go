@@ -44,7 +44,7 @@ func TestClassifyAnswer(t *testing.T) {
 
 // The fake management API stores a single policy, and returns 503 once broken is set.
 func TestPolicyIsDeclaredOverTheManagementAPI(t *testing.T) {
-	stored := ""
+	storedPolicy := ""
 	broken := false
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		assert.Equal(t, "/api/policies/%2F/p", r.URL.EscapedPath())
@@ -54,15 +54,15 @@ func TestPolicyIsDeclaredOverTheManagementAPI(t *testing.T) {
 		case r.Method == http.MethodPut:
 			body, err := io.ReadAll(r.Body)
 			assert.NoError(t, err)
-			stored = string(body)
+			storedPolicy = string(body)
 			w.WriteHeader(http.StatusCreated)
-		case stored == "":
+		case storedPolicy == "":
 			w.WriteHeader(http.StatusNotFound)
 		case r.Method == http.MethodDelete:
-			stored = ""
+			storedPolicy = ""
 			w.WriteHeader(http.StatusNoContent)
 		default:
-			_, _ = io.WriteString(w, stored)
+			_, _ = io.WriteString(w, storedPolicy)
 		}
 	}))
 	defer server.Close()
@@ -109,8 +109,8 @@ func TestPolicyIsDeclaredOverTheManagementAPI(t *testing.T) {
 // fakeLoadBalancer simulates a load balancer that routes each connection to a different node. Each node
 // reports success for every call, and closes the connection after callsPerNode calls.
 type fakeLoadBalancer struct {
-	mu    sync.Mutex
-	nodes map[string]map[int]bool // for each resource name, the nodes that received a call
+	mu              sync.Mutex
+	nodesByResource map[string]map[int]bool // for each resource name, the nodes that received a call
 }
 
 // callsPerNode is the number of calls that each fake node answers.
@@ -184,10 +184,10 @@ func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 			// The name follows the method (4 bytes), a reserved field (2) and the name's length (1).
 			name := string(body[7 : 7+body[6]])
 			l.mu.Lock()
-			if l.nodes[name] == nil {
-				l.nodes[name] = map[int]bool{}
+			if l.nodesByResource[name] == nil {
+				l.nodesByResource[name] = map[int]bool{}
 			}
-			l.nodes[name][node] = true
+			l.nodesByResource[name][node] = true
 			l.mu.Unlock()
 		}
 		send(header[1:3], method+1, responseArguments)
@@ -202,7 +202,7 @@ func TestContestedResourcesAreDeclaredOnOneNode(t *testing.T) {
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer listener.Close()
-	l := &fakeLoadBalancer{nodes: map[string]map[int]bool{}}
+	l := &fakeLoadBalancer{nodesByResource: map[string]map[int]bool{}}
 	go func() {
 		for node := 1; ; node++ {
 			connection, err := listener.Accept()
@@ -215,24 +215,24 @@ func TestContestedResourcesAreDeclaredOnOneNode(t *testing.T) {
 
 	path := Path{Name: "balancer:5672", Endpoints: []string{"amqp://" + listener.Addr().String()}}
 	recorder := history.NewRecorder("test", path.Name)
-	flow := &Traffic{recorder: recorder, config: Config{Queue: "q", Paths: []Path{path}}}
+	traffic := &Traffic{recorder: recorder, config: Config{Queue: "q", Paths: []Path{path}}}
 	producerCtx, stop := context.WithCancel(t.Context())
 	defer stop()
-	flow.startDeclaring(producerCtx, path)
+	traffic.startDeclaring(producerCtx, path)
 	assert.Eventually(t, func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return len(l.nodes) >= 4 // an exchange and a queue for each of two connections
+		return len(l.nodesByResource) >= 4 // an exchange and a queue for each of two connections
 	}, 20*time.Second, 20*time.Millisecond)
 	stop()
-	flow.producers.Wait()
+	traffic.producers.Wait()
 
 	clients := map[string]bool{}
 	for _, d := range recorder.History().Declarations {
 		clients[d.Client] = true
 	}
 	assert.Len(t, clients, contenders)
-	for name, nodes := range l.nodes {
+	for name, nodes := range l.nodesByResource {
 		assert.Len(t, nodes, 1, name)
 	}
 }

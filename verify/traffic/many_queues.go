@@ -35,10 +35,11 @@ func ManyQueues(n int) Workload {
 // messages during the fault.
 func MinRate(n int) float64 { return float64(n) / 5 }
 
-// startMany starts the clients of the ManyQueues workload. The queues are divided into groups, each with
-// one producer connection and one consumer connection. The first group is consumed continuously. The other
-// groups keep their messages until the producers stop, so that the cluster holds data that it could lose.
-func (t *Traffic) startMany(producerCtx context.Context, path Path) {
+// startManyQueues starts the clients of the ManyQueues workload. The queues are divided into groups, each
+// with one producer connection and one consumer connection. The first group is consumed continuously. The
+// other groups keep their messages until the producers stop, so that the cluster holds data that it could
+// lose.
+func (t *Traffic) startManyQueues(producerCtx context.Context, path Path) {
 	queues := Queue{Name: t.config.Queue, Count: t.config.Workload.Queue.Count}.Family()
 	interval := time.Duration(float64(len(queues)) * float64(time.Second) / t.config.Rate)
 	var all []*pacedQueue

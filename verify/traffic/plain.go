@@ -71,7 +71,7 @@ func (conn *plainConn) abort() {
 func (t *Traffic) runWithReconnect(
 	ctx context.Context, running *sync.WaitGroup, name string, path Path, work func(*plainConn) error,
 ) {
-	recordState := t.stateRecorder(name)
+	recordState := t.stateTextRecorder(name)
 	connectAndWork := func(endpoint string) error {
 		conn, err := dialPlain(path, endpoint, t.config.TLS)
 		if err != nil {

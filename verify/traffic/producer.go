@@ -34,7 +34,7 @@ func (t *Traffic) startProducer(ctx context.Context, path Path, queue string) er
 
 func (t *Traffic) newPublisher(name string, path Path) (publisher, error) {
 	if t.config.Unconfirmed {
-		return newUnconfirmedPublisher(path, t.config.TLS, t.stateRecorder(name))
+		return newUnconfirmedPublisher(path, t.config.TLS, t.stateTextRecorder(name))
 	}
 	p, err := clients.NewProducer(path.Endpoints, clients.WithConnectionName("warren verify "+name),
 		clients.WithTLSConfig(t.config.TLS),
@@ -166,14 +166,14 @@ type unconfirmedPublisher struct {
 }
 
 func newUnconfirmedPublisher(
-	path Path, config *tls.Config, state func(string, error),
+	path Path, config *tls.Config, recordState func(string, error),
 ) (*unconfirmedPublisher, error) {
 	for _, endpoint := range path.Endpoints {
 		if _, err := amqp.ParseURI(endpoint); err != nil {
 			return nil, fmt.Errorf("endpoint of %s: %w", path.Name, err)
 		}
 	}
-	return &unconfirmedPublisher{path: path, tls: config, recordState: state}, nil
+	return &unconfirmedPublisher{path: path, tls: config, recordState: recordState}, nil
 }
 
 func (u *unconfirmedPublisher) publish(

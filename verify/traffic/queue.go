@@ -94,7 +94,7 @@ func (q Queue) Declare(ctx context.Context, c *cluster.Cluster) error {
 	if err != nil {
 		return fmt.Errorf("declaring queue %q: stack output rabbitmqSeries: %w", q.Name, err)
 	}
-	arguments := q.Table()
+	arguments := q.DeclareArguments()
 	// With "client-local", RabbitMQ places the queue on the node that receives the request, and callAPI sends
 	// the request to q.Node.
 	if q.Node != "" {
@@ -110,8 +110,8 @@ func (q Queue) Declare(ctx context.Context, c *cluster.Cluster) error {
 	return nil
 }
 
-// Table returns the arguments for queue.declare, except for the argument that selects the node.
-func (q Queue) Table() map[string]any {
+// DeclareArguments returns the arguments for queue.declare, except for the argument that selects the node.
+func (q Queue) DeclareArguments() map[string]any {
 	arguments := map[string]any{topology.QueueTypeArgument: q.Type}
 	if q.Replicas > 0 {
 		arguments["x-quorum-initial-group-size"] = q.Replicas

@@ -54,16 +54,16 @@ func (c Config) String() string {
 	if c.Workload.Queue.Count > 0 {
 		return fmt.Sprintf("%g messages a second. %s", c.Rate, strings.TrimSuffix(c.Workload.Description, "."))
 	}
-	confirms := ""
+	unsafeOptions := ""
 	if c.Unconfirmed {
-		confirms = ", without publisher confirms"
+		unsafeOptions = ", without publisher confirms"
 	}
 	if c.EarlyAck {
-		confirms += ", every consumer acknowledging messages before processing them"
+		unsafeOptions += ", every consumer acknowledging messages before processing them"
 	}
 	text := fmt.Sprintf("%d producers and %d consumers, one of each per path, every producer publishing %g "+
 		"messages a second%s",
-		len(c.Paths), len(c.Paths), c.Rate, confirms)
+		len(c.Paths), len(c.Paths), c.Rate, unsafeOptions)
 	if c.Workload.Description != "" {
 		text += ". " + strings.TrimSuffix(c.Workload.Description, ".")
 	}
@@ -124,7 +124,7 @@ func Start(config Config, recorder *history.Recorder) (*Traffic, error) {
 func (t *Traffic) start(producerCtx context.Context) error {
 	// Only the ManyQueues workload sets Count.
 	if t.config.Workload.Queue.Count > 0 {
-		t.startMany(producerCtx, t.config.Paths[0])
+		t.startManyQueues(producerCtx, t.config.Paths[0])
 		return nil
 	}
 	for _, path := range t.config.Paths {

@@ -33,7 +33,7 @@ type Channel struct {
 // how recently the connection must have received a response in order to be kept for its other users after
 // such a call has timed out. See abortIfUnresponsive for the full rules.
 func (c *Conn) Open(ctx context.Context, silenceTimeout time.Duration) (*Channel, error) {
-	if err := c.limit.check(int(c.channels.Add(1))); err != nil {
+	if err := c.channelLimit.check(int(c.channels.Add(1))); err != nil {
 		c.channels.Add(-1)
 		return nil, fmt.Errorf("open a channel: %w", err)
 	}
@@ -69,7 +69,7 @@ func (c *Conn) Open(ctx context.Context, silenceTimeout time.Duration) (*Channel
 // IsFull reports whether the connection has reached the broker's channel limit, if that limit is known.
 // Opening another channel would then close the connection, so callers check this before opening an optional
 // channel.
-func (c *Conn) IsFull() bool { return c.limit.isReached(int(c.channels.Load())) }
+func (c *Conn) IsFull() bool { return c.channelLimit.isReached(int(c.channels.Load())) }
 
 // Listen runs f in a goroutine that Close waits for. f must receive from an amqp091-go notification channel
 // until that Go channel is closed, which happens when the AMQP channel or the connection closes. If f

@@ -33,7 +33,7 @@ type Conn struct {
 	shared       bool            // whether it is meant for several users, and stays open without any
 	users        atomic.Int32    // callers of Open that have not closed their channel yet
 	channels     atomic.Int32    // channels that are open or being opened
-	limit        *ChannelLimit   // the broker's limit on channels
+	channelLimit *ChannelLimit   // the broker's limit on channels
 	lastResponse Timestamp       // when the broker last responded to any user
 	healthy      atomic.Bool     // whether MarkHealthy has been called
 	openSlots    chan struct{}   // a semaphore that limits concurrent attempts to open a channel
@@ -59,7 +59,7 @@ func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
 	// handshake is complete, so turn that off.
 	s.lastRead.Store(nil)
 	c := &Conn{
-		Endpoint: e, amqp: conn, socket: s, shared: cfg.Shared, limit: cfg.Channels,
+		Endpoint: e, amqp: conn, socket: s, shared: cfg.Shared, channelLimit: cfg.Channels,
 		openSlots: make(chan struct{}, maxOpening), blockingChanged: make(chan struct{}),
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
@@ -71,7 +71,7 @@ func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
 		// amqp091-go sends this notification before it closes the channels, which it cannot do while a write is
 		// blocked. Abort closes the socket, which unblocks the write.
 		cause := closeReason(<-closed)
-		c.limit.learn(cause, int(c.channels.Load()))
+		c.channelLimit.learn(cause, int(c.channels.Load()))
 		c.Abort(cause)
 	})
 	c.listeners.Go(func() {
@@ -226,7 +226,7 @@ func (c *Conn) Close(ctx context.Context) error {
 	if !c.IsDone() {
 		ctx, cancel := WithTimeout(ctx, closeTimeout)
 		defer cancel()
-		_, err = await(ctx, "close", c.abortBecause, func() (struct{}, error) { return struct{}{}, c.amqp.Close() })
+		_, err = await(ctx, "close", c.alwaysAbort, func() (struct{}, error) { return struct{}{}, c.amqp.Close() })
 		if err != nil && strings.Contains(err.Error(), net.ErrClosed.Error()) {
 			err = nil // another user aborted the connection at the same time, so it is closed anyway
 		}
@@ -242,8 +242,8 @@ func (c *Conn) wait() {
 	c.listeners.Wait()
 }
 
-// abortBecause aborts the connection unconditionally. It has the signature that await requires.
-func (c *Conn) abortBecause(cause error) (aborted bool) {
+// alwaysAbort aborts the connection unconditionally. It has the signature that await requires.
+func (c *Conn) alwaysAbort(cause error) (aborted bool) {
 	c.Abort(cause)
 	return true
 }

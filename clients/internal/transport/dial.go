@@ -135,9 +135,9 @@ func dialOnce(ctx context.Context, e Endpoint, cfg Config, lastRead *Timestamp) 
 	}
 	properties := amqp.NewConnectionProperties()
 	properties["connection_name"] = cfg.Name
-	network := cfg.Network
-	if network == nil {
-		network = (&net.Dialer{}).DialContext
+	dialNetwork := cfg.Network
+	if dialNetwork == nil {
+		dialNetwork = (&net.Dialer{}).DialContext
 	}
 	var s *socket
 	stop := func() bool { return true }
@@ -147,7 +147,7 @@ func dialOnce(ctx context.Context, e Endpoint, cfg Config, lastRead *Timestamp) 
 		Properties:      properties,
 		TLSClientConfig: cfg.TLS.Clone(),
 		Dial: func(kind, address string) (net.Conn, error) {
-			conn, err := network(ctx, kind, address)
+			conn, err := dialNetwork(ctx, kind, address)
 			if err != nil {
 				return nil, err
 			}

@@ -57,7 +57,7 @@ func (l *DialLimiter) acquire(ctx context.Context, address string, timeout time.
 	if q.active < maxHandshakes {
 		q.active++
 		l.mu.Unlock()
-		return l.grant(address, q), nil
+		return l.holdSlot(address, q), nil
 	}
 	turn := make(chan struct{})
 	q.waiting = append(q.waiting, turn)
@@ -69,7 +69,7 @@ func (l *DialLimiter) acquire(ctx context.Context, address string, timeout time.
 	for {
 		select {
 		case <-turn:
-			return l.grant(address, q), nil
+			return l.holdSlot(address, q), nil
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		case <-timer.C:
@@ -83,17 +83,17 @@ func (l *DialLimiter) acquire(ctx context.Context, address string, timeout time.
 			err = Timeout(timeout)
 		}
 		if !l.dequeue(q, turn) {
-			l.grant(address, q)(false) // the slot was granted at the same moment, so release it
+			l.holdSlot(address, q)(false) // the slot was granted at the same moment, so release it
 		}
 		return nil, err
 	}
 }
 
-// grant starts the timer for a slot, and returns the function that releases the slot. The slot is released
+// holdSlot starts the timer for a slot, and returns the function that releases the slot. The slot is released
 // automatically after maxSlotTime.
-func (l *DialLimiter) grant(address string, q *dialQueue) (release func(connected bool)) {
-	end := sync.OnceFunc(func() { l.passSlot(address, q) })
-	timer := time.AfterFunc(maxSlotTime, end)
+func (l *DialLimiter) holdSlot(address string, q *dialQueue) (release func(connected bool)) {
+	releaseOnce := sync.OnceFunc(func() { l.passSlot(address, q) })
+	timer := time.AfterFunc(maxSlotTime, releaseOnce)
 	return func(connected bool) {
 		timer.Stop()
 		if connected {
@@ -101,7 +101,7 @@ func (l *DialLimiter) grant(address string, q *dialQueue) (release func(connecte
 			q.lastSuccess = time.Now()
 			l.mu.Unlock()
 		}
-		end()
+		releaseOnce()
 	}
 }
 

@@ -12,9 +12,9 @@ import (
 // because the peer has stopped reading or is gone.
 const writeTimeout = 5 * time.Second
 
-// corkSize is the maximum number of bytes that a socket buffers while it is corked, that is, while it
+// maxCorkedBytes is the maximum number of bytes that a socket buffers while it is corked, that is, while it
 // collects writes instead of sending them.
-const corkSize = 32 << 10
+const maxCorkedBytes = 32 << 10
 
 // socket is a network connection with a write deadline, which amqp091-go does not set. The deadline is
 // suspended while the broker has blocked the connection and is deliberately not reading. Closing the socket
@@ -50,7 +50,7 @@ func (s *socket) Read(p []byte) (int, error) {
 func (s *socket) Write(p []byte) (int, error) {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
-	if s.corks > 0 && len(s.buffer)+len(p) <= corkSize {
+	if s.corks > 0 && len(s.buffer)+len(p) <= maxCorkedBytes {
 		s.buffer = append(s.buffer, p...)
 		return len(p), nil
 	}

@@ -12,11 +12,12 @@ import (
 )
 
 func main() {
-	machines := os.Args[1:]
-	if len(machines) == 0 {
-		machines = []string{"amd64", "arm64"}
+	architectures := os.Args[1:]
+	if len(architectures) == 0 {
+		architectures = []string{"amd64", "arm64"}
 	}
-	if err := agentbinary.Embed(context.Background(), "infra/agentbinary/programs", machines...); err != nil {
+	if err := agentbinary.Embed(context.Background(), "infra/agentbinary/programs",
+		architectures...); err != nil {
 		log.Fatal(err)
 	}
 }

@@ -122,10 +122,10 @@ func script(atStartup bool, calls ...Call) (string, error) {
 // module is an Erlang module in one of this package's files.
 type module struct{ name, source string }
 
-var commentLines = regexp.MustCompile(`(?m)^[ \t]*(%.*)?\n`)
+var commentOrBlankLines = regexp.MustCompile(`(?m)^[ \t]*(%.*)?\n`)
 
 // checksum identifies the version of a module. It ignores comment lines and blank lines, because the agent
 // is built with copies of the modules that have no comments, and both forms must get the same checksum.
 func (m module) checksum() uint32 {
-	return crc32.ChecksumIEEE([]byte(commentLines.ReplaceAllString(m.source, "")))
+	return crc32.ChecksumIEEE([]byte(commentOrBlankLines.ReplaceAllString(m.source, "")))
 }

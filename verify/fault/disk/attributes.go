@@ -54,4 +54,4 @@ func timeOrZero(t *time.Time) time.Time {
 }
 
 // Backing returns the path of the directory that stores the disk's contents.
-func (d *Disk) Backing() string { return d.backing }
+func (d *Disk) Backing() string { return d.backingDir }

@@ -34,8 +34,8 @@ type Handle struct {
 	disk  *Disk
 	inode *Inode
 	file  *os.File
-	// sync is true if every write is synced, because the file was opened with O_SYNC or O_DSYNC.
-	sync bool
+	// syncsWrites is true if every write is synced, because the file was opened with O_SYNC or O_DSYNC.
+	syncsWrites bool
 }
 
 // Open opens a file with the flags of open(2).
@@ -112,7 +112,7 @@ func (h *Handle) WriteAt(p []byte, offset int64, cancel <-chan struct{}) (int, e
 	if err := h.write(p, offset); err != nil {
 		return 0, err
 	}
-	if h.sync {
+	if h.syncsWrites {
 		if err := d.commitFile(h.inode); err != nil {
 			return 0, err
 		}

@@ -93,7 +93,7 @@ func (d *Disk) Mknod(dir *Inode, entry string, mode uint32, owner Owner) (*Inode
 
 // create adds a new inode to a directory. It calls do to create the inode in the backing directory.
 func (d *Disk) create(
-	dir *Inode, entry string, kind uint32, owner Owner, do func(path string) error,
+	dir *Inode, entry string, kind uint32, owner Owner, createInBackingDir func(path string) error,
 ) (*Inode, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -107,7 +107,7 @@ func (d *Disk) create(
 		return nil, err
 	}
 	path := filepath.Join(d.path(dir), entry)
-	if err := do(path); err != nil {
+	if err := createInBackingDir(path); err != nil {
 		return nil, err
 	}
 	if os.Geteuid() == 0 {

@@ -49,7 +49,7 @@ const (
 // Disk is a simulated disk into which faults can be injected. It is safe for concurrent use.
 type Disk struct {
 	durability Durability
-	backing    string
+	backingDir string
 
 	mu     sync.Mutex
 	root   *Inode
@@ -104,7 +104,7 @@ type directory struct {
 // may change that directory while the disk is in use.
 func New(backing string, durability Durability) (*Disk, error) {
 	d := &Disk{
-		durability: durability, backing: backing,
+		durability: durability, backingDir: backing,
 		dirtyDirs: map[*Inode]bool{}, dirtyFiles: map[*Inode]bool{},
 		impaired: impairment{changed: make(chan struct{}), powerOn: true},
 	}
@@ -123,7 +123,7 @@ func New(backing string, durability Durability) (*Disk, error) {
 func (d *Disk) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return os.RemoveAll(filepath.Join(d.backing, DeletedFilesDir))
+	return os.RemoveAll(filepath.Join(d.backingDir, DeletedFilesDir))
 }
 
 // Root returns the root directory.
@@ -179,7 +179,7 @@ func (d *Disk) newInode(kind uint32) *Inode {
 // path returns the location of an inode in the backing directory.
 func (d *Disk) path(n *Inode) string {
 	if n == d.root {
-		return d.backing
+		return d.backingDir
 	}
 	for entry := range n.names {
 		return filepath.Join(d.path(entry.dir), entry.name)
@@ -190,7 +190,7 @@ func (d *Disk) path(n *Inode) string {
 // deletedFilePath returns the location in DeletedFilesDir of an inode that has no name, but may still be
 // needed for an open file or to undo its deletion.
 func (d *Disk) deletedFilePath(n *Inode) string {
-	return filepath.Join(d.backing, DeletedFilesDir, strconv.FormatUint(n.ID, 10))
+	return filepath.Join(d.backingDir, DeletedFilesDir, strconv.FormatUint(n.ID, 10))
 }
 
 // relativePath returns the path of an inode relative to the root. It is used in reports and matched against
@@ -199,7 +199,7 @@ func (d *Disk) relativePath(n *Inode) string {
 	if n == d.root {
 		return "."
 	}
-	return strings.TrimPrefix(d.path(n), d.backing+"/")
+	return strings.TrimPrefix(d.path(n), d.backingDir+"/")
 }
 
 // needed reports whether an inode must be kept even if it has no name: either it is open, or a power
@@ -226,9 +226,9 @@ func (d *Disk) dropEntry(dir *Inode, entry string) {
 func (d *Disk) remove(dir *Inode, entry string) error {
 	n := dir.dir.entries[entry]
 	path := filepath.Join(d.path(dir), entry)
-	last := len(n.names) == 1
+	isLastName := len(n.names) == 1
 	var err error
-	if last && n.needed() {
+	if isLastName && n.needed() {
 		err = os.Rename(path, d.deletedFilePath(n))
 	} else {
 		err = os.Remove(path)
@@ -237,7 +237,7 @@ func (d *Disk) remove(dir *Inode, entry string) error {
 		return err
 	}
 	d.dropEntry(dir, entry)
-	if last && !n.needed() {
+	if isLastName && !n.needed() {
 		return d.forget(n)
 	}
 	return nil

@@ -208,7 +208,7 @@ func (d *Disk) execute(cmd Command) error {
 		d.report.Lost = &loss
 		d.clearImpairments()
 	case Flip:
-		return d.flip(files, cmd.Seed)
+		return d.flipRandomBit(files, cmd.Seed)
 	case Slow:
 		d.impaired.rules = append(d.impaired.rules, rule{op: cmd.Op, files: files, delay: cmd.Delay})
 	case Hang:
@@ -245,11 +245,11 @@ func (d *Disk) wake() {
 // flipTries is the number of random offsets that flip tries in search of a region that is not all zeros.
 const flipTries = 1000
 
-// flip flips a random bit in one of the matching files, in a region that contains data.
-func (d *Disk) flip(files *regexp.Regexp, seed uint64) error {
+// flipRandomBit flips a random bit in one of the matching files, in a region that contains data.
+func (d *Disk) flipRandomBit(files *regexp.Regexp, seed uint64) error {
 	random := rand.New(rand.NewPCG(seed, 0))
 	seen := map[*Inode]bool{}
-	d.collect(d.root, files, seen)
+	d.collectMatchingFiles(d.root, files, seen)
 	candidates := slices.SortedFunc(maps.Keys(seen), func(a, b *Inode) int { return cmp.Compare(a.ID, b.ID) })
 	if len(candidates) == 0 {
 		return fmt.Errorf("no non-empty file matches %s", files)
@@ -269,7 +269,7 @@ func (d *Disk) flip(files *regexp.Regexp, seed uint64) error {
 }
 
 // flipAt flips a bit unless the surrounding bytes are all zeros. It reports whether it flipped the bit.
-func (d *Disk) flipAt(n *Inode, offset int64, bit byte) (flipped bool, err error) {
+func (d *Disk) flipAt(n *Inode, offset int64, mask byte) (flipped bool, err error) {
 	file, err := os.OpenFile(d.path(n), os.O_RDWR, 0)
 	if err != nil {
 		return false, err
@@ -285,7 +285,7 @@ func (d *Disk) flipAt(n *Inode, offset int64, bit byte) (flipped bool, err error
 	if _, err := file.ReadAt(original[:], offset); err != nil {
 		return false, err
 	}
-	f := FlippedBit{File: d.relativePath(n), Offset: offset, Before: original[0], After: original[0] ^ bit}
+	f := FlippedBit{File: d.relativePath(n), Offset: offset, Before: original[0], After: original[0] ^ mask}
 	if _, err := file.WriteAt([]byte{f.After}, offset); err != nil {
 		return false, err
 	}
@@ -312,12 +312,12 @@ func (d *Disk) restoreFlips() error {
 	return errors.Join(failures...)
 }
 
-// collect adds the matching, non-empty files below a directory to matches.
-func (d *Disk) collect(dir *Inode, files *regexp.Regexp, matches map[*Inode]bool) {
+// collectMatchingFiles adds the matching, non-empty files below a directory to matches.
+func (d *Disk) collectMatchingFiles(dir *Inode, files *regexp.Regexp, matches map[*Inode]bool) {
 	for _, n := range dir.dir.entries {
 		switch {
 		case n.dir != nil:
-			d.collect(n, files, matches)
+			d.collectMatchingFiles(n, files, matches)
 		// Only regular files have an undo log.
 		case n.undo != nil && files.MatchString(d.relativePath(n)) && d.fileSize(n) > 0:
 			matches[n] = true

@@ -32,25 +32,25 @@ type modelInode struct {
 	// entries and durable are the entries of a directory now and as of its last sync. tied contains the other
 	// directories to or from which an entry was moved by a rename that is not durable yet. Syncing one of the
 	// directories makes the entries of both durable.
-	entries, durable map[string]*modelInode
-	tied             map[*modelInode]bool
+	entries, durableEntries map[string]*modelInode
+	tied                    map[*modelInode]bool
 }
 
 func newDirectory() *modelInode {
-	return &modelInode{isDir: true, entries: map[string]*modelInode{}, durable: map[string]*modelInode{},
+	return &modelInode{isDir: true, entries: map[string]*modelInode{}, durableEntries: map[string]*modelInode{},
 		tied: map[*modelInode]bool{}}
 }
 
 // commitEntries makes directory entries durable after a sync of the given file or directory. On a Journaled
 // disk, any sync does so for all directories. On a PosixOnly disk, only the sync of a directory does, for
 // that directory and those tied to it.
-func (m *model) commitEntries(synced *modelInode) {
+func (m *model) commitEntries(syncedInode *modelInode) {
 	switch {
 	case m.durability == Journaled:
 		// The walk starts at the root, so it skips directories that have been removed.
 		m.walk(m.root, func(dir *modelInode) { dir.commit() })
-	case synced.isDir:
-		for dir := range tiedDirectories(synced) {
+	case syncedInode.isDir:
+		for dir := range tiedDirectories(syncedInode) {
 			dir.commit()
 		}
 	}
@@ -68,7 +68,7 @@ func (m *model) walk(dir *modelInode, do func(*modelInode)) {
 
 // commit makes the current entries of a directory durable.
 func (t *modelInode) commit() {
-	t.durable = maps.Clone(t.entries)
+	t.durableEntries = maps.Clone(t.entries)
 	for other := range t.tied {
 		delete(other.tied, t)
 	}
@@ -105,9 +105,9 @@ func (m *model) losePower() {
 			t.current = slices.Clone(t.synced)
 			return
 		}
-		t.entries, t.tied = maps.Clone(t.durable), map[*modelInode]bool{}
-		for _, inner := range t.entries {
-			revert(inner)
+		t.entries, t.tied = maps.Clone(t.durableEntries), map[*modelInode]bool{}
+		for _, child := range t.entries {
+			revert(child)
 		}
 	}
 	revert(m.root)
@@ -119,12 +119,12 @@ func (m *model) tree() []string {
 	var list func(dir *modelInode, path string)
 	list = func(dir *modelInode, path string) {
 		for entry, t := range dir.entries {
-			inner := filepath.Join(path, entry)
+			entryPath := filepath.Join(path, entry)
 			if t.isDir {
-				lines = append(lines, inner+"/")
-				list(t, inner)
+				lines = append(lines, entryPath+"/")
+				list(t, entryPath)
 			} else {
-				lines = append(lines, fmt.Sprintf("%s %x", inner, t.current))
+				lines = append(lines, fmt.Sprintf("%s %x", entryPath, t.current))
 			}
 		}
 	}
@@ -140,19 +140,19 @@ func readTree(t require.TestingT, root string) []string {
 		if err != nil {
 			return err
 		}
-		inner, _ := filepath.Rel(root, path)
+		relativePath, _ := filepath.Rel(root, path)
 		switch {
-		case inner == ".":
-		case inner == DeletedFilesDir:
+		case relativePath == ".":
+		case relativePath == DeletedFilesDir:
 			return filepath.SkipDir
 		case entry.IsDir():
-			lines = append(lines, inner+"/")
+			lines = append(lines, relativePath+"/")
 		default:
 			data, err := os.ReadFile(path)
 			if err != nil {
 				return err
 			}
-			lines = append(lines, fmt.Sprintf("%s %x", inner, data))
+			lines = append(lines, fmt.Sprintf("%s %x", relativePath, data))
 		}
 		return nil
 	}))
@@ -178,11 +178,11 @@ func (r *stateMachine) choose(t *rapid.T, dirs bool, label string) *modelInode {
 			list, paths = append(list, dir), append(paths, path)
 		}
 		for _, entry := range slices.Sorted(maps.Keys(dir.entries)) {
-			inner := dir.entries[entry]
-			if inner.isDir {
-				collect(inner, filepath.Join(path, entry))
+			child := dir.entries[entry]
+			if child.isDir {
+				collect(child, filepath.Join(path, entry))
 			} else if !dirs {
-				list, paths = append(list, inner), append(paths, filepath.Join(path, entry))
+				list, paths = append(list, child), append(paths, filepath.Join(path, entry))
 			}
 		}
 	}
@@ -321,7 +321,7 @@ func (r *stateMachine) link(t *rapid.T) {
 func (r *stateMachine) rename(t *rapid.T) {
 	from, entry := r.choose(t, true, "from"), drawName(t, "name")
 	to, newEntry := r.choose(t, true, "to"), drawName(t, "new name")
-	moved, target := from.entries[entry], to.entries[newEntry]
+	moved, overwritten := from.entries[entry], to.entries[newEntry]
 	if moved != nil && moved.isDir {
 		inside := false
 		r.model.walk(moved, func(dir *modelInode) { inside = inside || dir == to })
@@ -334,16 +334,16 @@ func (r *stateMachine) rename(t *rapid.T) {
 	case moved == nil:
 		require.ErrorIs(t, err, syscall.ENOENT)
 		return
-	case target == moved:
+	case overwritten == moved:
 		require.NoError(t, err)
 		return
-	case target != nil && (target.isDir != moved.isDir || len(target.entries) > 0):
+	case overwritten != nil && (overwritten.isDir != moved.isDir || len(overwritten.entries) > 0):
 		require.Error(t, err)
 		return
 	}
 	require.NoError(t, err)
-	if target != nil && target.isDir {
-		r.untieIfDeleted(target)
+	if overwritten != nil && overwritten.isDir {
+		r.untieIfDeleted(overwritten)
 	}
 	delete(from.entries, entry)
 	to.entries[newEntry] = moved

@@ -35,19 +35,19 @@ type Mounted struct {
 // the name of the disk in the mount table. Mount needs CAP_SYS_ADMIN, and also CAP_SYS_PTRACE to enter
 // another namespace.
 func Mount(d *disk.Disk, target, namespace, source string) (*Mounted, error) {
-	device, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
+	deviceFD, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("opening /dev/fuse: %w", err)
 	}
 	// rootmode is an octal file mode, and 40000 (S_IFDIR) makes the root a directory.
 	options := fmt.Sprintf(
 		"fd=%d,rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions,max_read=%d",
-		device, maxWrite)
+		deviceFD, maxWrite)
 	err = inNamespace(namespace, func() error {
 		return unix.Mount(source, target, disk.MountType, unix.MS_NOSUID|unix.MS_NODEV, options)
 	})
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("mounting the disk at %s: %w", target, err), unix.Close(device))
+		return nil, errors.Join(fmt.Errorf("mounting the disk at %s: %w", target, err), unix.Close(deviceFD))
 	}
 	m := &Mounted{target: target, namespace: namespace}
 	noCaching := time.Duration(0)
@@ -56,7 +56,7 @@ func Mount(d *disk.Disk, target, namespace, source string) (*Mounted, error) {
 		EntryTimeout: &noCaching, AttrTimeout: &noCaching, NegativeTimeout: &noCaching, NullPermissions: true,
 		RootStableAttr: &fs.StableAttr{Ino: d.Root().ID},
 	})
-	m.server, err = fuse.NewServer(raw, fmt.Sprintf("/dev/fd/%d", device), &fuse.MountOptions{
+	m.server, err = fuse.NewServer(raw, fmt.Sprintf("/dev/fd/%d", deviceFD), &fuse.MountOptions{
 		MaxWrite: maxWrite, DisableXAttrs: true, AllowOther: true,
 	})
 	if err != nil {
@@ -75,12 +75,12 @@ func Mount(d *disk.Disk, target, namespace, source string) (*Mounted, error) {
 // that is polled here does not exist on the disk: go-fuse recognizes its name, and answers the requests for
 // it.
 func disablePolling(target string) error {
-	file, err := unix.Open(filepath.Join(target, ".go-fuse-epoll-hack"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(filepath.Join(target, ".go-fuse-epoll-hack"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
-	_, err = unix.Poll([]unix.PollFd{{Fd: int32(file), Events: unix.POLLIN}}, 0)
-	return errors.Join(err, unix.Close(file))
+	_, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+	return errors.Join(err, unix.Close(fd))
 }
 
 // Wait blocks until the disk is unmounted.

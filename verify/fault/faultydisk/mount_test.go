@@ -339,16 +339,16 @@ func TestDiskIsAFileSystem(t *testing.T) {
 	assert.Equal(t, "text", string(buffer))
 	require.NoError(t, file.Close())
 
-	names, err := os.ReadDir(m.dir)
+	entries, err := os.ReadDir(m.dir)
 	require.NoError(t, err)
-	require.Len(t, names, 2, "only a and c may be listed, not the disk's internal directory for deleted files")
+	require.Len(t, entries, 2, "only a and c may be listed, not the disk's internal directory for deleted files")
 	require.NoError(t, os.RemoveAll(m.path("a")))
 	require.NoError(t, os.RemoveAll(m.path("c")))
 	// The files were never synced, so a power failure does not bring them back.
 	m.simulatePowerFailure()
-	names, err = os.ReadDir(m.dir)
+	entries, err = os.ReadDir(m.dir)
 	require.NoError(t, err)
-	assert.Empty(t, names)
+	assert.Empty(t, entries)
 }
 
 func TestCommandsOverTheSocket(t *testing.T) {

@@ -52,8 +52,9 @@ func run(args []string) error {
 // delay holds every packet for the same duration, which preserves their order. It does not need the
 // packets' contents, so it requests only their metadata. It also sets the GSO flag, which saves the kernel
 // from splitting large segments before it queues them.
-func delay(number uint16, duration time.Duration) error {
-	config := nfqueue.Config{NfQueue: number, Copymode: nfqueue.NfQnlCopyMeta, Flags: nfqueue.NfQaCfgFlagGSO}
+func delay(queueNumber uint16, duration time.Duration) error {
+	config := nfqueue.Config{NfQueue: queueNumber, Copymode: nfqueue.NfQnlCopyMeta,
+		Flags: nfqueue.NfQaCfgFlagGSO}
 	return serve(config, func(queue *nfqueue.Nfqueue, p packet) error {
 		time.Sleep(time.Until(p.arrived.Add(duration)))
 		return queue.SetVerdict(*p.PacketID, nfqueue.NfAccept)
@@ -61,8 +62,8 @@ func delay(number uint16, duration time.Duration) error {
 }
 
 // corrupt flips the last bit of every packet, after the kernel has computed the checksums.
-func corrupt(number uint16) error {
-	config := nfqueue.Config{NfQueue: number, Copymode: nfqueue.NfQnlCopyPacket, MaxPacketLen: 1<<16 - 1}
+func corrupt(queueNumber uint16) error {
+	config := nfqueue.Config{NfQueue: queueNumber, Copymode: nfqueue.NfQnlCopyPacket, MaxPacketLen: 1<<16 - 1}
 	return serve(config, func(queue *nfqueue.Nfqueue, p packet) error {
 		bytes := *p.Payload
 		bytes[len(bytes)-1] ^= 1

@@ -82,7 +82,8 @@ type BalancerLimits struct {
 
 // BalancerLimits returns the limits that apply to each load balancer.
 func (c *Cluster) BalancerLimits() BalancerLimits {
-	const processLimit = (MaxOpenFiles-fixedBalancerDescriptors)/descriptorsPerProxiedConnection - maxOtherConnections
+	const availableDescriptors = MaxOpenFiles - fixedBalancerDescriptors
+	const processLimit = availableDescriptors/descriptorsPerProxiedConnection - maxOtherConnections
 	amqp := min(min(len(c.Nodes), balancerSizedForNodes)*c.ConnectionMax, processLimit)
 	return BalancerLimits{
 		AMQPConnectionMax:       amqp,

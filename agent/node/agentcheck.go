@@ -97,9 +97,9 @@ func (h *agentCheckHandler) recordResponse(address string, state readinessState,
 	h.balancers[host] = lastResponse{state, now}
 }
 
-// countUninformed returns the number of recently seen load balancers that have not been told the given
-// state, because the last response that they were sent contained a different one.
-func (h *agentCheckHandler) countUninformed(state readinessState, now time.Time) int {
+// countUninformed returns the number of recently seen load balancers that have not been told that the node
+// is draining, because the last response that they were sent contained a different state.
+func (h *agentCheckHandler) countUninformed(now time.Time) int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	count := 0
@@ -107,7 +107,7 @@ func (h *agentCheckHandler) countUninformed(state readinessState, now time.Time)
 		switch {
 		case now.Sub(last.sentAt) > balancerTimeout:
 			delete(h.balancers, address)
-		case last.state != state:
+		case last.state != stateDrain:
 			count++
 		}
 	}

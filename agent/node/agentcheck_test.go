@@ -53,13 +53,13 @@ func TestAgentCheckResponses(t *testing.T) {
 func TestAgentCheckTracksLoadBalancers(t *testing.T) {
 	handler := newAgentCheckHandler(nil)
 	now := time.Now()
-	assert.Zero(t, handler.countUninformed(stateDrain, now), "no load balancer has sent a check")
+	assert.Zero(t, handler.countUninformed(now), "no load balancer has sent a check")
 	handler.recordResponse("192.0.2.1:4000", stateReady, now)
 	handler.recordResponse("192.0.2.2:4000", stateReady, now)
-	assert.Equal(t, 2, handler.countUninformed(stateDrain, now))
+	assert.Equal(t, 2, handler.countUninformed(now))
 	handler.recordResponse("192.0.2.1:4001", stateDrain, now)
-	assert.Equal(t, 1, handler.countUninformed(stateDrain, now))
-	assert.Equal(t, 1, handler.countUninformed(stateDrain, now.Add(balancerTimeout)))
-	assert.Zero(t, handler.countUninformed(stateDrain, now.Add(balancerTimeout+time.Millisecond)),
+	assert.Equal(t, 1, handler.countUninformed(now))
+	assert.Equal(t, 1, handler.countUninformed(now.Add(balancerTimeout)))
+	assert.Zero(t, handler.countUninformed(now.Add(balancerTimeout+time.Millisecond)),
 		"a load balancer that has stopped checking must not be waited for")
 }

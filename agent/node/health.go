@@ -106,7 +106,7 @@ func (a *Agent) awaitLoadBalancers(ctx context.Context) {
 	)
 	err := wait.Within(ctx, limit, interval, "the load balancers to learn that the node is stopping",
 		func(context.Context) error {
-			if n := a.agentCheck.countUninformed(stateDrain, time.Now()); n > 0 {
+			if n := a.agentCheck.countUninformed(time.Now()); n > 0 {
 				return fmt.Errorf("%d of them may still send it clients", n)
 			}
 			return nil

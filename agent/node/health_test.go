@@ -83,5 +83,5 @@ func TestStoppingNodeWaitsForLoadBalancers(t *testing.T) {
 	sendCheck()
 	<-waitEnded
 	// Every load balancer must have been told to drain the node.
-	assert.Zero(t, a.agentCheck.countUninformed(stateDrain, time.Now()))
+	assert.Zero(t, a.agentCheck.countUninformed(time.Now()))
 }

@@ -207,7 +207,9 @@ func startByHand(ctx context.Context, docker *engine.Client, copies []containerC
 		if _, attached := c.NetworkSettings.Networks[networkName]; attached {
 			options.HostConfig.NetworkMode = container.NetworkMode(networkName)
 			options.NetworkingConfig = &network.NetworkingConfig{
-				EndpointsConfig: map[string]*network.EndpointSettings{networkName: {Aliases: []string{c.Config.Hostname}}},
+				EndpointsConfig: map[string]*network.EndpointSettings{
+					networkName: {Aliases: []string{c.Config.Hostname}},
+				},
 			}
 		}
 		created, err := docker.ContainerCreate(ctx, options)

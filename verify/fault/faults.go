@@ -28,7 +28,9 @@ func expectWithin(anyPathLimit, failoverLimit time.Duration) checker.Expectation
 
 // expectDirectClientsWork is the expectation for load balancer faults. Clients that connect directly to the
 // nodes keep working.
-var expectDirectClientsWork = checker.Expectation{MaxOutage: map[string]time.Duration{history.AnyNode: 5 * time.Second}}.
+var expectDirectClientsWork = checker.Expectation{
+	MaxOutage: map[string]time.Duration{history.AnyNode: 5 * time.Second},
+}.
 	Sparing(checker.AllNodes)
 
 // expectNoConfirms requires that no message is confirmed during the fault.

@@ -50,11 +50,13 @@ func (r yamlReader) readValue(node *yaml.Node, depth int) value {
 	v := value{position: r.positionOf(node)}
 	*r.valueCount++
 	if depth > maxDepth || *r.valueCount > maxValues {
-		// Report the problem only once: raising the count to the limit makes all later calls skip the report.
-		if *r.valueCount <= maxValues {
-			*r.valueCount = maxValues
-			r.addProblem(v.position, "the value", "is nested too deeply",
-				"remove any aliases that refer to themselves")
+		// Report only the first value that exceeds a limit. Raising the count makes all later calls skip the
+		// report.
+		const firstExcessValue = maxValues + 1
+		if *r.valueCount <= firstExcessValue {
+			*r.valueCount = firstExcessValue
+			r.addProblem(v.position, "the value", "is nested too deeply, or expands to too many values",
+				"remove any aliases that refer to themselves or to other aliases")
 		}
 		return v
 	}

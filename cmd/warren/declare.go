@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -169,7 +168,7 @@ func (o *options) reportDrift(w io.Writer, plan definitions.Plan) error {
 // printResults prints the outcome for each definition, as text or as JSON.
 func (o *options) printResults(w io.Writer, results []live.Result) error {
 	if o.json {
-		return printJSON(w, slices.Concat([]live.Result{}, results))
+		return printJSON(w, append([]live.Result{}, results...))
 	}
 	return printDeclared(w, results)
 }

@@ -36,3 +36,9 @@ func TestCheckFailsOnDrift(t *testing.T) {
 	require.NoError(t, (&options{json: true}).reportDrift(&text, definitions.Plan{}))
 	assert.Equal(t, "[]\n", text.String())
 }
+
+func TestNoResultsArePrintedAsAnEmptyJSONList(t *testing.T) {
+	var out bytes.Buffer
+	require.NoError(t, (&options{json: true}).printResults(&out, nil))
+	assert.JSONEq(t, "[]", out.String())
+}

@@ -61,7 +61,7 @@ The exit status is 1 if any problem was found, including warnings.`,
 
 			diagnoses := doctor.Diagnose(examination)
 			if opts.json {
-				err = printJSON(cmd.OutOrStdout(), slices.Concat([]doctor.Diagnosis{}, diagnoses))
+				err = printJSON(cmd.OutOrStdout(), append([]doctor.Diagnosis{}, diagnoses...))
 			} else {
 				err = printDiagnoses(cmd.OutOrStdout(), diagnoses)
 				printDeadLetterHint(ctx, cmd.OutOrStdout(), c, examination.Status.Queues)

@@ -108,7 +108,7 @@ func (o *options) importDefinitions(
 
 	imported := definitions.Import(old, target, existing)
 	// The notes from reading the input come before those from the conversion.
-	imported.Notes = slices.Concat([]definitions.Note{}, notes, imported.Notes)
+	imported.Notes = append([]definitions.Note{}, slices.Concat(notes, imported.Notes)...)
 	text, err := definitions.Render(imported.Application)
 	if err != nil {
 		return err

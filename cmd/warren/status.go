@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
@@ -151,5 +150,5 @@ func (d statusFormat) print(out io.Writer, status doctor.Status, alerts firingAl
 		Healthy  bool             `json:"healthy"`
 		Problems []doctor.Problem `json:"problems"`
 		firingAlerts
-	}{status, status.Healthy(), slices.Concat([]doctor.Problem{}, status.Problems()), alerts})
+	}{status, status.Healthy(), append([]doctor.Problem{}, status.Problems()...), alerts})
 }

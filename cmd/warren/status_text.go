@@ -160,7 +160,11 @@ func (t *statusTable) writeQueues(queues []plan.Queue, problems []doctor.Problem
 		} else {
 			uncounted[queue.Type]++
 		}
-		consumers[queue.Type] += queue.Consumers.Or(-1)
+		if n, known := queue.Consumers.Get(); known && consumers[queue.Type] >= 0 {
+			consumers[queue.Type] += n
+		} else {
+			consumers[queue.Type] = -1 // The total is unknown if the count of any queue is unknown.
+		}
 		if !failing[queue.QueueID] {
 			healthy[queue.Type]++
 		}

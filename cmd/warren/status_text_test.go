@@ -248,3 +248,14 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 	}
 	assert.Contains(t, out.String(), `quorum-0000\x1b[2J\n$(reboot)`)
 }
+
+func TestAnUnknownConsumerCountMakesTheTotalUnknown(t *testing.T) {
+	status := degradedStatus()
+	unknown := runningQueue("silent", plan.Quorum, "rabbit@rabbit2")
+	unknown.Consumers = plan.Maybe[int]{}
+	status.Queues = append(status.Queues, unknown)
+
+	var out bytes.Buffer
+	require.NoError(t, printStatus(&out, status, false))
+	assert.Regexp(t, `(?m)^quorum +2 +\d +12 or more +-$`, out.String())
+}

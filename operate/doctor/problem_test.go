@@ -438,7 +438,7 @@ func TestQueueWhoseNodeIsDownIsNotHalfDeleted(t *testing.T) {
 	status.Queues[0].Leader = ""
 	status.Queues[0].Online = nil
 	for _, problem := range status.Problems() {
-		assert.NotEqual(t, "queue-half-deleted", problem.Kind, problem)
+		assert.NotEqual(t, Kind("queue-half-deleted"), problem.Kind, problem)
 	}
 }
 
@@ -449,7 +449,7 @@ func TestNodeThatIsDownIsNotCalledPartitioned(t *testing.T) {
 		status.Nodes[i].Running = []string{"rabbit@rabbit1", "rabbit@rabbit3"}
 	}
 	for _, problem := range status.Problems() {
-		assert.NotEqual(t, "partition", problem.Kind, problem)
+		assert.NotEqual(t, Kind("partition"), problem.Kind, problem)
 	}
 }
 
@@ -460,7 +460,7 @@ func TestMinorityNodeMayBeKeptFromClients(t *testing.T) {
 	// Index 2 is rabbit2 in the amqp proxy.
 	status.LoadBalancers[0].Servers[2].Status = "DOWN"
 	for _, problem := range status.Problems() {
-		assert.NotEqual(t, "server-down", problem.Kind, problem)
+		assert.NotEqual(t, Kind("server-down"), problem.Kind, problem)
 	}
 }
 

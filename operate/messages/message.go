@@ -122,9 +122,9 @@ func (f messageFields) toMessage(stored []byte) Message {
 	if f.Death.Time > 0 {
 		m.Death.Time = time.Unix(f.Death.Time, 0)
 	}
-	// RabbitMQ accepts a TTL of up to ten years. 38 bits of milliseconds are about 8.7 years. An expiration
-	// that needs more bits is ignored, and leaves Death.TTL nil.
-	const ttlBits = 38
+	// RabbitMQ accepts a TTL of up to ten years. In milliseconds, that needs 39 bits. A larger value
+	// can only come from a forged header, and is ignored.
+	const ttlBits = 39
 	if ttl, err := strconv.ParseUint(string(f.Death.Expiration), 10, ttlBits); err == nil {
 		m.Death.TTL = durationFromMilliseconds(new(int64(ttl)))
 	}

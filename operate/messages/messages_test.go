@@ -3,8 +3,10 @@ package messages
 import (
 	"bytes"
 	"encoding/binary"
+	"encoding/json"
 	"io"
 	"net"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -144,4 +146,14 @@ func TestResponsesCannotExhaustMemory(t *testing.T) {
 		assert.ErrorContains(t, err, wantErr)
 		assert.NoError(t, client.Close())
 	}
+}
+
+func TestTheLongestTTLThatRabbitMQAcceptsIsKept(t *testing.T) {
+	const tenYears = 10 * 365 * 24 * time.Hour
+	expiration, err := json.Marshal([]byte(strconv.FormatInt(tenYears.Milliseconds(), 10)))
+	require.NoError(t, err)
+	var fields messageFields
+	require.NoError(t, json.Unmarshal([]byte(`{"Death": {"Expiration": `+string(expiration)+`}}`), &fields))
+
+	assert.Equal(t, new(tenYears), fields.toMessage(nil).Death.TTL)
 }

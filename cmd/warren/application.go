@@ -12,10 +12,10 @@ import (
 	"warren/topology"
 )
 
-// applicationFiles returns the paths of the stack's definitions files, which are listed in the
+// definitionsFiles returns the paths of the stack's definitions files, which are listed in the
 // warren:application setting and declare queues, users and policies. The paths are resolved against the
 // project directory, or against the working directory if there is no project.
-func applicationFiles(outputs topology.Outputs) []string {
+func definitionsFiles(outputs topology.Outputs) []string {
 	dir, err := project.Find(".")
 	if err != nil {
 		dir = "."

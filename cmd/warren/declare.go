@@ -67,7 +67,7 @@ only removes items that an earlier version of the files declared.`,
 
 func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareFlags, files []string) error {
 	if len(files) == 0 {
-		files = applicationFiles(c.Outputs())
+		files = definitionsFiles(c.Outputs())
 	}
 	if flags.prune {
 		// Definitions that the Pulumi program declares itself are in none of the files, so they would look as if
@@ -77,7 +77,7 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 				"up` instead",
 				topology.PruneVariable)
 		}
-		if err := checkPrune(files, applicationFiles(c.Outputs())); err != nil {
+		if err := checkPrune(files, definitionsFiles(c.Outputs())); err != nil {
 			return err
 		}
 	}

@@ -68,7 +68,7 @@ func groupDiagnoses(diagnoses []doctor.Diagnosis) (causes, consequences [][]doct
 // ("Found"), the shared explanation ("Means"), and the commands that fix the problem ("Fix").
 func writeDiagnosisGroup(text *strings.Builder, group []doctor.Diagnosis) {
 	var findings, fix []string
-	// omitted counts the diagnoses beyond the limit that have commands which are not shown.
+	// omitted counts the hidden diagnoses whose fix needs commands that have not been printed.
 	omitted := 0
 	for i, d := range group {
 		if i < maxDiagnosesPerGroup {

@@ -100,7 +100,7 @@ func (o *options) importDefinitions(
 	if err != nil {
 		return err
 	}
-	stackFiles := applicationFiles(c.Outputs())
+	stackFiles := definitionsFiles(c.Outputs())
 	existing, err := readApplication(liveState, stackFiles)
 	if err != nil {
 		return err

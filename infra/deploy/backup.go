@@ -53,12 +53,12 @@ func (s *Stack) Save(ctx context.Context) (files map[string][]byte, omissions []
 		return nil, nil, err
 	}
 
-	names = append(names, st.applicationFiles()...)
+	names = append(names, st.definitionsFiles()...)
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		name = filepath.ToSlash(filepath.Clean(name))
 		if !isRestorable(name, s.name) {
 			omissions = append(omissions,
-				fmt.Sprintf("The file %s, because a restore only writes %s.", name, restorableFiles))
+				fmt.Sprintf("The file %s, because a restore only writes %s.", name, restorableFilesDescription))
 			continue
 		}
 		text, readErr := os.ReadFile(filepath.Join(s.root, name))
@@ -80,8 +80,8 @@ func (s *Stack) Save(ctx context.Context) (files map[string][]byte, omissions []
 	return files, omissions, err
 }
 
-// applicationFiles returns the paths of the definitions files that the stack was last deployed with.
-func (st state) applicationFiles() []string {
+// definitionsFiles returns the paths of the definitions files that the stack was last deployed with.
+func (st state) definitionsFiles() []string {
 	var names []string
 	for _, outputs := range st.outputs() {
 		application, _ := outputs["application"].([]any)

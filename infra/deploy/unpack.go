@@ -117,8 +117,9 @@ func PlanUnpack(
 	return u, nil
 }
 
-// restorableFiles describes, for use in messages, the files that isRestorable accepts.
-const restorableFiles = "the stack's own files, and .yaml, .yml, .json and .ez files in the project's " +
+// restorableFilesDescription describes, for use in messages, the files that isRestorable accepts.
+const restorableFilesDescription = "the stack's own files, and .yaml, .yml, .json and .ez files in the " +
+	"project's " +
 	"directory that are not hidden"
 
 // isRestorable reports whether a restore may write a file. That excludes everything that Pulumi, Go, make,
@@ -144,7 +145,8 @@ func projectFiles(stack string, saved map[string][]byte) (map[string][]byte, err
 		switch {
 		case entry == savedStateFile || entry == savedSecretsFile:
 		case !inProject || !isRestorable(name, stack):
-			return nil, fmt.Errorf("it contains the file %q, and a restore only writes %s", name, restorableFiles)
+			return nil,
+				fmt.Errorf("it contains the file %q, and a restore only writes %s", name, restorableFilesDescription)
 		default:
 			files[name] = saved[entry]
 		}
@@ -158,7 +160,7 @@ func projectFiles(stack string, saved map[string][]byte) (map[string][]byte, err
 	if err != nil {
 		return nil, fmt.Errorf("its Pulumi state is invalid: %w", err)
 	}
-	usedFiles := append(st.applicationFiles(), ruleFilesIn(files[project.StackFile(stack)])...)
+	usedFiles := append(st.definitionsFiles(), ruleFilesIn(files[project.StackFile(stack)])...)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		isStandard := name == projectFile || name == project.StackFile(stack) || name == ".gitignore"
 		if !isStandard && topology.PluginName(name) == "" && !slices.Contains(usedFiles, name) {

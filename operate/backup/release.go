@@ -64,8 +64,8 @@ type heldQueue struct {
 }
 
 // deployBy returns the latest time at which the nodes may boot on the filled volumes for the first time. A
-// boot at that time leaves the cluster half of deploymentTime to become complete before the horizon.
-func (r *checkpoint) deployBy() time.Time { return r.Horizon.Add(-deploymentTime / 2) }
+// boot at that time leaves the cluster half of minRestoreTimeout to become complete before the horizon.
+func (r *checkpoint) deployBy() time.Time { return r.Horizon.Add(-minRestoreTimeout / 2) }
 
 // allReleased reports whether all holding queues are empty.
 func (r *checkpoint) allReleased() bool {

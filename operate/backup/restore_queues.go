@@ -295,5 +295,5 @@ func (q sourceQueue) restore(
 // metadata and all of its queues.
 func soloAssignment(node string) assignment {
 	// Horizon is the time by which the restore is expected to be complete; see assignment.
-	return assignment{Base: topology.NodeName(node), Horizon: time.Now().Add(deploymentTime).UnixMilli()}
+	return assignment{Base: topology.NodeName(node), Horizon: time.Now().Add(minRestoreTimeout).UnixMilli()}
 }

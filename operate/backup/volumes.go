@@ -20,9 +20,9 @@ import (
 	"warren/topology"
 )
 
-// deploymentTime is the minimum time that a restore allows for the restored cluster to become complete,
+// minRestoreTimeout is the minimum time that a restore allows for the restored cluster to become complete,
 // which means that it is deployed and its queues have their replicas.
-const deploymentTime = time.Hour
+const minRestoreTimeout = time.Hour
 
 // maxUntrustedMemory is the highest memory limit, in bytes, of a sandbox for an unsigned archive. A sandbox
 // is a temporary node without a network that boots the archive's data.
@@ -110,8 +110,9 @@ func (a *Archive) fillVolumes(
 	// copy all data several times, so the horizon is extended by a multiple of the time that unpacking took.
 	const unpackTimeFactor = 20
 	state = &checkpoint{
-		Report: Report{Manifest: m}, Horizon: time.Now().Add(deploymentTime + unpackTimeFactor*time.Since(start)),
-		VHost: "warren-restore-" + strings.ToLower(a.ID),
+		Report:  Report{Manifest: m},
+		Horizon: time.Now().Add(minRestoreTimeout + unpackTimeFactor*time.Since(start)),
+		VHost:   "warren-restore-" + strings.ToLower(a.ID),
 	}
 	assigned := m.assignment(all, state.Horizon)
 
@@ -200,9 +201,9 @@ func (r *checkpoint) recordSealed(atBoot, sealed []replica, isBase bool) {
 		count.Discarded = q.Truncated
 	}
 	for _, q := range atBoot {
-		// Record the declarations of the queues that would expire before the horizon. The base node reports all
-		// queues that it knows. A queue that expired before the base node was copied is known only to the node
-		// that it is restored from (q.Held), so the other nodes' own queues are recorded too.
+		// Record the declaration of each queue that would expire before the restore is complete. Take the
+		// declarations from the base node, and also from each queue's source node, because the queue may have
+		// expired before the base node was copied.
 		if q.Declaration != "" && (isBase || q.Held) {
 			r.Declarations = append(r.Declarations, q.Declaration)
 		}

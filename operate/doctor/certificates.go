@@ -60,7 +60,7 @@ func observeCertificates(ctx context.Context, c *cluster.Cluster) []CertificateS
 var certificateRules = []rule[CertificateStatus]{
 	{
 		// final skips the next rule, so that a rejected certificate is not also reported as expiring.
-		kind: "certificate-refused", final: true,
+		kind: "certificate-refused", skipsRemainingRules: true,
 		check: func(_ *Status, c CertificateStatus) string {
 			return reportIf(c.VerifyError != "", "clients reject its certificate: %s", c.VerifyError)
 		},

@@ -59,9 +59,10 @@ func Diagnose(e Examination) []Diagnosis {
 		if p.Kind == membershipDiffers {
 			continue // diagnoseMembership has already combined these problems.
 		}
-		means, fix := p.explain(&e)
+		explanation, fix := p.explain(&e)
 		diagnoses = append(diagnoses, Diagnosis{
-			Name: string(p.Kind), Severity: p.Severity, Found: p.String(), Means: means, Fix: e.withEngineOptions(fix),
+			Name: string(p.Kind), Severity: p.Severity, Found: p.String(), Means: explanation,
+			Fix:         e.withEngineOptions(fix),
 			Consequence: slices.ContainsFunc(p.causes, func(cause Kind) bool { return detectedKinds[cause] }),
 		})
 	}

@@ -230,7 +230,7 @@ func diagnosisTests() []diagnosisTest {
 			e.Status.Queues[0].Electing = true
 			e.Status.Queues = slices.Repeat(e.Status.Queues[:1], 10)
 		}},
-		{"replica-behind", "rabbit3 is missing 1000", "quorum_status --vhost / -- ha_queue",
+		{"replica-behind", "rabbit3 is 1000 log entries behind", "quorum_status --vhost / -- ha_queue",
 			func(e *examinationFixture) {
 				e.Status.Queues[0].Behind = map[string]int64{"rabbit@rabbit3": 1000}
 			}},
@@ -343,7 +343,7 @@ func TestDiagnoses(t *testing.T) {
 }
 
 func TestSidecarDiagnosisDependsOnItsRole(t *testing.T) {
-	for role, means := range map[string]string{
+	for role, explanation := range map[string]string{
 		topology.RoleVirtualAddress: "the address can no longer move",
 		topology.RolePrometheus:     "requires one Prometheus", topology.RoleAlertmanager: "one Alertmanager",
 		topology.RoleGrafana: "Grafana is not required",
@@ -352,7 +352,7 @@ func TestSidecarDiagnosisDependsOnItsRole(t *testing.T) {
 			e := healthyExamination()
 			e.Status.Sidecars = append(e.Status.Sidecars,
 				SidecarStatus{Container: "warren-test-sidecar", Role: role, State: state})
-			assert.Contains(t, findDiagnosis(t, e.diagnose(), name, "warren-test-sidecar").Means, means)
+			assert.Contains(t, findDiagnosis(t, e.diagnose(), name, "warren-test-sidecar").Means, explanation)
 		}
 	}
 }
@@ -384,9 +384,10 @@ func TestHostsThatAreOff(t *testing.T) {
 func TestNodeDownDiagnosisMentionsALostMajority(t *testing.T) {
 	e := healthyExamination()
 	// Stop the nodes one after another. From the second node on, the majority is lost.
-	for i, means := range []string{monitoring.RunbookNodeDown, "Without a majority", "Without a majority"} {
+	for i,
+	explanation := range []string{monitoring.RunbookNodeDown, "Without a majority", "Without a majority"} {
 		setUnresponsive(&e.Status.Nodes[i], "exited", false, false)
-		assert.Contains(t, findDiagnosis(t, e.diagnose(), "node-down", "rabbit1").Means, means)
+		assert.Contains(t, findDiagnosis(t, e.diagnose(), "node-down", "rabbit1").Means, explanation)
 	}
 }
 

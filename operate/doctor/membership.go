@@ -95,13 +95,13 @@ func membershipVotes(status Status, node NodeStatus) int {
 // only copy of the data, so what happens to it is decided by the planner, the same code that decides which
 // changes `warren up` can safely make.
 func (e *Examination) diagnoseDisputedNode(node NodeStatus, findings []string) Diagnosis {
-	means, fix := e.explainRejoin(node)
+	explanation, fix := e.explainRejoin(node)
 	return Diagnosis{
 		Name: InconsistentMembership, Severity: Failure, Found: strings.Join(findings, "; "), Fix: fix,
 		Means: fmt.Sprintf("%s and its peers disagree about which nodes are in the cluster. A node was reset or "+
 			"removed without the other side noticing. Until this is resolved, %s either cannot start or forms a "+
 			"separate cluster, which clients may mistake for the real one. %s",
-			node.Name, node.Name, means),
+			node.Name, node.Name, explanation),
 	}
 }
 
@@ -114,7 +114,7 @@ func (e *Examination) predicateHolds(predicate plan.Predicate, node NodeStatus) 
 
 // explainRejoin explains how a node can rejoin the cluster, or why Warren leaves the node unchanged. It
 // returns the explanation for Diagnosis.Means, and the shell commands for Diagnosis.Fix.
-func (e *Examination) explainRejoin(node NodeStatus) (means string, fix []string) {
+func (e *Examination) explainRejoin(node NodeStatus) (explanation string, fix []string) {
 	decision := e.decide(plan.ScopeJoin, node.NodeName)
 	if texts := refusalTexts(plan.NodeName(node.NodeName), decision); len(texts) > 0 {
 		return "Warren leaves the node unchanged: " + strings.Join(texts, " "), []string{
@@ -137,18 +137,19 @@ func (e *Examination) explainRejoin(node NodeStatus) (means string, fix []string
 			e.doctorCommand(),
 		}
 	case !node.Responds():
-		means = "The node's data cannot be inspected while it is down, so no command that would delete it is " +
+		explanation = "The node's data cannot be inspected while it is down, so no command that would delete it " +
+			"is " +
 			"suggested."
-		return means, []string{
+		return explanation, []string{
 			dockerLogs(node.Container),
 			dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
 		}
 	case e.isDeployedByPulumi():
-		means = "`warren up` resolves this, and refuses to continue if data would be lost."
+		explanation = "`warren up` resolves this, and refuses to continue if data would be lost."
 		if next := describeNextSteps(decision); next != "" {
-			means += " Next: " + next + "."
+			explanation += " Next: " + next + "."
 		}
-		return means, []string{
+		return explanation, []string{
 			e.upCommand(),
 			"# Queues may now be missing their replica on this node. Check again:",
 			e.doctorCommand(),
@@ -159,8 +160,9 @@ func (e *Examination) explainRejoin(node NodeStatus) (means string, fix []string
 		if node.Type == topology.RAM {
 			join = append(join, "--ram")
 		}
-		means = "The node is the only member of a cluster without queues, and the main cluster is serving clients."
-		return means, []string{
+		explanation = "The node is the only member of a cluster without queues, and the main cluster is serving " +
+			"clients."
+		return explanation, []string{
 			"# These commands delete the users, virtual hosts, policies and exchanges that exist only on " +
 				node.Name + ".",
 			"# The node has no queues and no messages. If you need its definitions, export them first:",
@@ -171,8 +173,9 @@ func (e *Examination) explainRejoin(node NodeStatus) (means string, fix []string
 			dockerExec(node, "rabbitmqctl", "start_app"),
 		}
 	default:
-		means = "The node may have the only copy of some data, so no command that would delete it is suggested."
-		return means, []string{
+		explanation = "The node may have the only copy of some data, so no command that would delete it is " +
+			"suggested."
+		return explanation, []string{
 			dockerExec(node, "rabbitmqctl", "cluster_status"),
 			dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
 		}
@@ -226,12 +229,13 @@ func (e *Examination) explainNotInStack(member string) (string, []string) {
 			[]string{"# Follow the advice above, or add the node back to warren:nodes. Then deploy:", e.upCommand()}
 	}
 	if e.isDeployedByPulumi() {
-		means := origin + "At the moment, no data exists only on this node. `warren up` removes the node step " +
+		explanation := origin +
+			"At the moment, no data exists only on this node. `warren up` removes the node step " +
 			"by step, and checks this again before each step."
 		if next := describeNextSteps(reconcile); next != "" {
-			means += " Next: " + next + "."
+			explanation += " Next: " + next + "."
 		}
-		return means, []string{e.upCommand()}
+		return explanation, []string{e.upCommand()}
 	}
 	var fix []string
 	for _, a := range reconcile.Actions {
@@ -240,8 +244,8 @@ func (e *Examination) explainNotInStack(member string) (string, []string) {
 		}
 	}
 	if len(fix) == 0 {
-		means := origin + "It cannot be removed yet: " + describeNextSteps(reconcile) + "."
-		return means, []string{dockerExec(e.anyNode(), "rabbitmqctl", "cluster_status")}
+		explanation := origin + "It cannot be removed yet: " + describeNextSteps(reconcile) + "."
+		return explanation, []string{dockerExec(e.anyNode(), "rabbitmqctl", "cluster_status")}
 	}
 	fix = append(fix, "# Check again before the next step:", e.doctorCommand())
 	return origin + "It can be removed step by step without losing data.", fix

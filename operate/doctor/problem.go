@@ -47,7 +47,7 @@ type Problem struct {
 	Detail string `json:"detail"`
 
 	// explain and causes come from the rule that detected the problem.
-	explain func(*Examination) (means string, fix []string)
+	explain func(*Examination) (explanation string, fix []string)
 	causes  []Kind
 }
 
@@ -66,14 +66,14 @@ type rule[Subject any] struct {
 	kind Kind
 	// isWarning is true if the cluster keeps working despite the problem.
 	isWarning bool
-	// final is true if the remaining rules in the list are skipped once this rule has matched.
-	final bool
+	// skipsRemainingRules is true if the remaining rules in the list are skipped once this rule has matched.
+	skipsRemainingRules bool
 	// causes lists the kinds of problem that can cause this one.
 	causes []Kind
 	// check describes the problem, or returns "" if the subject does not have it.
 	check func(*Status, Subject) string
 	// explain returns the impact of the problem and the commands that fix it.
-	explain func(*Examination, Subject) (means string, fix []string)
+	explain func(*Examination, Subject) (explanation string, fix []string)
 }
 
 // reportIf returns the formatted message if condition is true, and "" otherwise. It is a helper for checks.
@@ -103,7 +103,7 @@ func applyRules[Subject any](
 		}
 		p.explain = func(e *Examination) (string, []string) { return r.explain(e, subject) }
 		problems = append(problems, p)
-		if r.final {
+		if r.skipsRemainingRules {
 			break
 		}
 	}

@@ -244,7 +244,8 @@ func problemTests() []problemTest {
 		{"replica-not-voting", queueName, Warning, "replicas on rabbit3 are not voters", func(s *statusFixture) {
 			s.Queues[0].NonVoters = []string{"rabbit@rabbit3"}
 		}},
-		{"replica-behind", queueName, Warning, "rabbit2 is missing 7, rabbit3 is missing 1000 log entries",
+		{"replica-behind", queueName, Warning,
+			"rabbit2 is 7 log entries behind, rabbit3 is 1000 log entries behind",
 			func(s *statusFixture) {
 				s.Queues[0].Behind = map[string]int64{"rabbit@rabbit3": 1000, "rabbit@rabbit2": 7}
 			}},

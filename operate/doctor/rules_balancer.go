@@ -16,7 +16,7 @@ var balancerRules = []rule[LoadBalancerStatus]{
 		// The load balancer is running, but its statistics cannot be read because its certificate is rejected.
 		// This is a special case of the next rule, and reports the same kind of problem, but as a consequence of
 		// the rejected certificate.
-		kind: "load-balancer-down", final: true,
+		kind: "load-balancer-down", skipsRemainingRules: true,
 		causes: []Kind{"certificate-refused"},
 		check: func(s *Status, b LoadBalancerStatus) string {
 			certificateRejected := slices.ContainsFunc(s.Certificates, func(c CertificateStatus) bool {
@@ -46,9 +46,9 @@ var balancerRules = []rule[LoadBalancerStatus]{
 func explainBalancerDown(e *Examination, b LoadBalancerStatus) (string, []string) {
 	switch b.State {
 	case stateRunning:
-		means := "The load balancer is running, but its statistics cannot be read. It may still be serving " +
+		explanation := "The load balancer is running, but its statistics cannot be read. It may still be serving " +
 			"clients, for example with its previous configuration after a failed deployment."
-		return means, []string{dockerLogs(b.Container), e.upCommand()}
+		return explanation, []string{dockerLogs(b.Container), e.upCommand()}
 	case cluster.StateMissing:
 		return monitoring.RunbookLoadBalancerDown, []string{e.upCommand()}
 	case "paused":
@@ -94,13 +94,13 @@ func (s *Status) servers(b LoadBalancerStatus) []server {
 // serverRules compare a load balancer's view of a node with the node's actual state.
 var serverRules = []rule[server]{
 	{
-		kind: "server-missing", final: true,
+		kind: "server-missing", skipsRemainingRules: true,
 		check: func(_ *Status, entry server) string {
 			return reportIf(!entry.isListed, "is missing from the load balancer's %s proxy", entry.Proxy)
 		},
 		explain: func(e *Examination, _ server) (string, []string) {
-			means := "The load balancer's configuration does not include all nodes of the cluster."
-			return means, []string{e.upCommand()}
+			explanation := "The load balancer's configuration does not include all nodes of the cluster."
+			return explanation, []string{e.upCommand()}
 		},
 	},
 	{
@@ -127,9 +127,10 @@ var serverRules = []rule[server]{
 				entry.Proxy, entry.Status, entry.StatusReason())
 		},
 		explain: func(_ *Examination, entry server) (string, []string) {
-			means := "The load balancer is sending clients to a node that does not accept them. Its health check " +
+			explanation := "The load balancer is sending clients to a node that does not accept them. Its health " +
+				"check " +
 				"has not detected the failure yet, or is not working."
-			return means, restartBalancerIfPersistent(entry.balancer)
+			return explanation, restartBalancerIfPersistent(entry.balancer)
 		},
 	},
 }
@@ -154,9 +155,10 @@ var spreadRules = []rule[NodeSpread]{
 				s.Spread.Opened, strings.Join(preferred, ", "))
 		},
 		explain: func(e *Examination, _ NodeSpread) (string, []string) {
-			means := "The load balancer considers the node healthy, but sends it no connections. The other nodes " +
+			explanation := "The load balancer considers the node healthy, but sends it no connections. The other " +
+				"nodes " +
 				"are carrying its share of the load."
-			return means, restartBalancerCommands(e.Status.LoadBalancer.Container)
+			return explanation, restartBalancerCommands(e.Status.LoadBalancer.Container)
 		},
 	},
 }

@@ -43,10 +43,11 @@ var nodeWarnings = []rule[NodeStatus]{
 				FormatBytes(n.MemoryLimit))
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
-			means := "When a node reaches its memory high watermark, it blocks publishers in the whole cluster. " +
+			explanation := "When a node reaches its memory high watermark, it blocks publishers in the whole " +
+				"cluster. " +
 				"When it reaches its container's memory limit, it is killed. If another node fails, this node needs " +
 				"more memory to take over that node's clients and queues."
-			return means, []string{
+			return explanation, []string{
 				dockerExec(n, "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
 				"# Consume the queued messages, or raise warren:memoryLimit and deploy:", e.upCommand(),
 			}
@@ -60,8 +61,9 @@ var nodeWarnings = []rule[NodeStatus]{
 				FormatBytes(n.DiskFree), FormatBytes(n.DiskFreeLimit))
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			means := "When free disk space falls below the limit, the node blocks publishers in the whole cluster."
-			return means, []string{
+			explanation := "When free disk space falls below the limit, the node blocks publishers in the whole " +
+				"cluster."
+			return explanation, []string{
 				dockerExec(n, "df", "-h", topology.DataPath),
 				"# Free up space on the node's host. Do not use `docker system prune` or `docker volume prune`:",
 				"# they can delete a stopped node together with its messages.",
@@ -74,8 +76,8 @@ var nodeWarnings = []rule[NodeStatus]{
 			return n.Descriptors.warnIfNearLimit("open files")
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
-			means := "A node that runs out of file descriptors stops accepting connections, and its queues fail."
-			return means, []string{
+			explanation := "A node that runs out of file descriptors stops accepting connections, and its queues fail."
+			return explanation, []string{
 				dockerExec(n, "rabbitmq-diagnostics", "status"),
 				"# Close connections or delete queues. Or raise warren:connectionMax, which raises this limit, and " +
 					"deploy:",
@@ -89,9 +91,11 @@ var nodeWarnings = []rule[NodeStatus]{
 			return n.Processes.warnIfNearLimit("Erlang processes")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			means := "A node that runs out of Erlang processes crashes. Every connection, channel and queue uses " +
+			explanation := "A node that runs out of Erlang processes crashes. Every connection, channel and queue " +
+				"uses " +
 				"several. The most likely cause is a client that opens channels and never closes them."
-			return means, []string{dockerExec(n, "rabbitmqctl", "list_connections", "user", "peer_host", "channels")}
+			return explanation,
+				[]string{dockerExec(n, "rabbitmqctl", "list_connections", "user", "peer_host", "channels")}
 		},
 	},
 	{
@@ -112,8 +116,8 @@ var clusterRules = []rule[struct{}]{
 			return reportIf(s.QueuesError != "", "the queues cannot be listed: %s", s.QueuesError)
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
-			means := "No node could list the queues."
-			return means, []string{"# Fix the node problems first, and then check again:", e.doctorCommand()}
+			explanation := "No node could list the queues."
+			return explanation, []string{"# Fix the node problems first, and then check again:", e.doctorCommand()}
 		},
 	},
 	{
@@ -178,9 +182,10 @@ var clusterRules = []rule[struct{}]{
 }
 
 func explainConnectionsLow[T any](e *Examination, _ T) (string, []string) {
-	means := "At the connection limit, nodes refuse new clients and the load balancer makes them wait. When " +
+	explanation := "At the connection limit, nodes refuse new clients and the load balancer makes them wait. " +
+		"When " +
 		"a node fails or restarts, the other nodes need spare capacity for its clients."
-	return means, []string{
+	return explanation, []string{
 		"# Look for a client that does not close its connections:",
 		dockerExec(e.anyNode(), "rabbitmqctl", "list_connections", "user", "peer_host"),
 		"# Or raise warren:connectionMax and deploy. The load balancer needs two file descriptors per connection,",

@@ -35,10 +35,10 @@ var majorityRules = []rule[struct{}]{
 					"# If the nodes' data directories are intact, a deployment is enough:", e.upCommand(), "# Otherwise:",
 				}
 			}
-			means := "The remaining nodes cannot elect leaders, so quorum queues cannot confirm or deliver " +
+			explanation := "The remaining nodes cannot elect leaders, so quorum queues cannot confirm or deliver " +
 				"messages. `warren up` cannot repair this. `warren recover` rebuilds the cluster from the data on the " +
 				"remaining nodes. It first reports which messages may be lost, and asks for confirmation."
-			return means, append(fix,
+			return explanation, append(fix,
 				"# Do not delete the remaining nodes. They have the only copy of the messages.",
 				shellCommand("warren", "recover", "--stack", e.Stack))
 		},
@@ -54,9 +54,10 @@ var featureRules = []rule[topology.FeatureFailure]{
 			return "is disabled for this RabbitMQ image, so " + f.Feature.Consequence()
 		},
 		explain: func(e *Examination, f topology.FeatureFailure) (string, []string) {
-			means := "The feature relies on an internal RabbitMQ function that is missing from the nodes' image or " +
+			explanation := "The feature relies on an internal RabbitMQ function that is missing from the nodes' " +
+				"image or " +
 				"behaves differently there. Warren's self-test reported: " + f.Reason
-			return means, []string{
+			return explanation, []string{
 				"# Update Warren, or set warren:image to another RabbitMQ release. Then deploy:",
 				e.upCommand(),
 			}
@@ -67,7 +68,7 @@ var featureRules = []rule[topology.FeatureFailure]{
 // nodeRules check each node layer by layer, from its container to its cluster membership.
 var nodeRules = []rule[NodeStatus]{
 	{
-		kind: "node-missing", final: true,
+		kind: "node-missing", skipsRemainingRules: true,
 		causes: []Kind{"majority-lost"},
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.State == cluster.StateMissing, "container %s does not exist", n.Container)
@@ -75,40 +76,44 @@ var nodeRules = []rule[NodeStatus]{
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			hasContainer := func(n NodeStatus) bool { return n.State != cluster.StateMissing }
 			if !slices.ContainsFunc(e.Status.Nodes, hasContainer) {
-				means := "None of the nodes has a container on this machine. The stack most likely runs on another " +
+				explanation := "None of the nodes has a container on this machine. The stack most likely runs on " +
+					"another " +
 					"machine."
-				return means, []string{
+				return explanation, []string{
 					"# Run warren on the machine that hosts the stack. Deploy only if this is the right machine:",
 					e.upCommand(),
 				}
 			}
-			means := "The node's container was removed, or a deployment did not finish. `warren up` creates a new " +
+			explanation := "The node's container was removed, or a deployment did not finish. `warren up` creates " +
+				"a new " +
 				"container. If the node's volume still exists, the node keeps its data."
-			return means, []string{e.upCommand()}
+			return explanation, []string{e.upCommand()}
 		},
 	},
 	{
-		kind: "node-paused", final: true,
+		kind: "node-paused", skipsRemainingRules: true,
 		causes: []Kind{LeftByFault},
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.State == "paused", "container %s is paused", n.Container)
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			means := "The node's container is paused. Its connections stay open but get no response, so clients " +
+			explanation := "The node's container is paused. Its connections stay open but get no response, so " +
+				"clients " +
 				"hang until they time out."
-			return means, []string{shellCommand("docker", "unpause", n.Container)}
+			return explanation, []string{shellCommand("docker", "unpause", n.Container)}
 		},
 	},
 	{
-		kind: "disk-missing", final: true,
+		kind: "disk-missing", skipsRemainingRules: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.DataMissing, "does not start, because the directory %s does not contain its data",
 				n.DataDirectory)
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			means := "The node's disk is probably not mounted. The node refuses to start with an empty directory, " +
+			explanation := "The node's disk is probably not mounted. The node refuses to start with an empty " +
+				"directory, " +
 				"so it remains a cluster member and nothing is lost. Docker retries the start at least once a minute."
-			return means, []string{
+			return explanation, []string{
 				"# On the node's host, check which file system contains the directory, and mount the correct one:",
 				shellCommand("findmnt", "--target", n.DataDirectory),
 				`# If the disk is permanently lost, see docs/day-two.md#replace-a-nodes-data`,
@@ -116,36 +121,38 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "node-down", final: true,
+		kind: "node-down", skipsRemainingRules: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.State != stateRunning, "container %s is %s", n.Container, n.State)
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
-			means := monitoring.RunbookNodeDown
+			explanation := monitoring.RunbookNodeDown
 			if 2*len(e.Status.respondingNodes()) <= len(e.Status.Nodes) {
-				means = "The node is down, and too few nodes respond to form a majority. Without a majority, quorum " +
+				explanation = "The node is down, and too few nodes respond to form a majority. Without a majority, " +
+					"quorum " +
 					"queues cannot confirm or deliver messages. The messages remain on the nodes' volumes."
 			}
 			if n.State == "exited" {
-				return means, []string{
+				return explanation, []string{
 					dockerLogs(n.Container),
 					shellCommand("warren", "start", n.Name, "--stack", e.Stack),
 				}
 			}
-			return means, startContainerCommands(n.Container, n.State, n.Host)
+			return explanation, startContainerCommands(n.Container, n.State, n.Host)
 		},
 	},
 	{
 		// This rule must precede management-refuses, because a node in this state also rejects every login.
-		kind: NodeWithoutQueues, final: true,
+		kind: NodeWithoutQueues, skipsRemainingRules: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.WithoutQueues, "is running without its queues")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			means := "The node's queue replicas have stopped, usually because its disk was full or had errors. " +
+			explanation := "The node's queue replicas have stopped, usually because its disk was full or had " +
+				"errors. " +
 				"Their data is still on the disk. Until the node is restarted, it cannot confirm messages and may " +
 				"reject every login."
-			return means, []string{
+			return explanation, []string{
 				dockerLogs(n.Container),
 				"# Once the disk works and has free space, restart the node:",
 				shellCommand("docker", "restart", n.Container),
@@ -171,10 +178,11 @@ var nodeRules = []rule[NodeStatus]{
 			pipePassword := shellCommand("pulumi", "stack", "output", "password", "--show-secrets", "--stack",
 				e.Stack) +
 				" | "
-			means := "The node rejects the administrator's username or password, so clients that use the stack's " +
+			explanation := "The node rejects the administrator's username or password, so clients that use the " +
+				"stack's " +
 				"AMQP URLs are rejected too. Either the user was changed with rabbitmqctl, or a deployment with a new " +
 				"password was refused or interrupted before it reached the node."
-			return means, []string{
+			return explanation, []string{
 				"# Check whether the user exists:",
 				dockerExec(n, "rabbitmqctl", "list_users"),
 				"# If the password was changed by mistake, reset it to the stack's password:",
@@ -190,27 +198,29 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "node-not-up", final: true,
+		kind: "node-not-up", skipsRemainingRules: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.unresponsive() && !n.VMListening,
 				"the container is running, but the Erlang VM does not accept connections: it is starting or cannot start")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			means := "RabbitMQ has not started in this container yet. If it takes longer than two minutes, check " +
+			explanation := "RabbitMQ has not started in this container yet. If it takes longer than two minutes, " +
+				"check " +
 				"the log for the reason."
-			return means, []string{dockerLogs(n.Container)}
+			return explanation, []string{dockerLogs(n.Container)}
 		},
 	},
 	{
-		kind: "app-stopped", final: true,
+		kind: "app-stopped", skipsRemainingRules: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.unresponsive() && !n.AMQP && !n.Drained,
 				"the Erlang VM is running, but RabbitMQ is not: it is starting, stopped or waiting for its peers")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			means := "The Erlang VM is running, but RabbitMQ is not. It is still starting, is waiting for other " +
+			explanation := "The Erlang VM is running, but RabbitMQ is not. It is still starting, is waiting for " +
+				"other " +
 				"nodes, or was stopped with `rabbitmqctl stop_app`."
-			return means, []string{
+			return explanation, []string{
 				dockerLogs(n.Container),
 				"# If RabbitMQ does not start by itself:",
 				shellCommand("docker", "restart", n.Container),
@@ -218,15 +228,16 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "management-silent", final: true,
+		kind: "management-silent", skipsRemainingRules: true,
 		causes: append([]Kind{"certificate-refused"}, nodeUnavailableKinds...),
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.unresponsive() && n.AMQP, "the management API does not respond: %s", n.Error)
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			means := "The node accepts AMQP clients, but its management API does not respond in time. The node is " +
+			explanation := "The node accepts AMQP clients, but its management API does not respond in time. The " +
+				"node is " +
 				"either overloaded or still waiting for a peer that is down."
-			return means, []string{
+			return explanation, []string{
 				"# Check again in a minute. If the problem persists:",
 				dockerExec(n, "rabbitmq-diagnostics", "check_running"),
 			}
@@ -238,9 +249,10 @@ var nodeRules = []rule[NodeStatus]{
 			return reportIf(!n.unresponsive() && !n.AMQP, "RabbitMQ is running, but does not listen for AMQP clients")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			means := "RabbitMQ is running, but clients cannot connect. Its listeners are closed, or the port is " +
+			explanation := "RabbitMQ is running, but clients cannot connect. Its listeners are closed, or the port " +
+				"is " +
 				"not published."
-			return means, []string{
+			return explanation, []string{
 				dockerExec(n, "rabbitmq-diagnostics", "listeners"),
 				shellCommand("docker", "port", n.Container),
 			}
@@ -252,9 +264,10 @@ var nodeRules = []rule[NodeStatus]{
 			return reportIf(n.Drained, "is in maintenance mode")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			means := "A node in maintenance mode accepts no clients and leads no queues. Either it was drained by " +
+			explanation := "A node in maintenance mode accepts no clients and leads no queues. Either it was " +
+				"drained by " +
 				"hand, or a restart was interrupted."
-			return means, []string{dockerExec(n, "rabbitmq-upgrade", "revive")}
+			return explanation, []string{dockerExec(n, "rabbitmq-upgrade", "revive")}
 		},
 	},
 	{
@@ -264,9 +277,10 @@ var nodeRules = []rule[NodeStatus]{
 				"is a %s node but should be a %s node", n.ActualType, n.Type)
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
-			means := "A disc node stores the cluster's metadata on disk, while a RAM node loads it from the disc " +
+			explanation := "A disc node stores the cluster's metadata on disk, while a RAM node loads it from the " +
+				"disc " +
 				"nodes at startup. To change the type of a node, RabbitMQ has to delete all of the node's data."
-			return means, []string{
+			return explanation, []string{
 				"# Either set nodeTypes to the node's actual type, or list the nodes by name in warren:nodes",
 				"# with a new node in place of " + n.Name + ". Then deploy:",
 				e.upCommand(),
@@ -342,10 +356,11 @@ var nodeRules = []rule[NodeStatus]{
 // explainPartition explains why running nodes cannot reach each other.
 func explainPartition(e *Examination, n NodeStatus) (string, []string) {
 	if len(n.Partitions) > 0 {
-		means := "The network between the nodes was cut, and both sides kept running (split brain). Their state " +
+		explanation := "The network between the nodes was cut, and both sides kept running (split brain). Their " +
+			"state " +
 			"has diverged, so one side must discard its changes. With cluster_partition_handling = autoheal or " +
 			"pause_minority, RabbitMQ does this automatically within a minute."
-		return means, []string{
+		return explanation, []string{
 			"# If the partition persists, choose which side to discard. A restarted node adopts the other side's " +
 				"state.",
 			fmt.Sprintf("# Declarations and classic queue messages from the side of %s during the partition are "+
@@ -367,10 +382,11 @@ var uniformityRules = []rule[NodeStatus]{
 			return reportIf(differs, "its Erlang cookie differs from the cookie of the other nodes")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			means := "The node's Erlang cookie differs from the stack's. The other nodes reject its connections, " +
+			explanation := "The node's Erlang cookie differs from the stack's. The other nodes reject its " +
+				"connections, " +
 				"either now or after its next restart, and log 'Invalid challenge reply'. Restarting the container " +
 				"restores the stack's cookie."
-			return means, restartNodeCommands(n)
+			return explanation, restartNodeCommands(n)
 		},
 	},
 	{
@@ -396,9 +412,9 @@ var uniformityRules = []rule[NodeStatus]{
 				"its Erlang cookie cannot be read")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			means := "Without its Erlang cookie, the node cannot connect to its peers and rabbitmqctl cannot " +
+			explanation := "Without its Erlang cookie, the node cannot connect to its peers and rabbitmqctl cannot " +
 				"connect to the node. Restarting the container writes the cookie again."
-			return means, restartNodeCommands(n)
+			return explanation, restartNodeCommands(n)
 		},
 	},
 	{
@@ -410,10 +426,11 @@ var uniformityRules = []rule[NodeStatus]{
 				"runs RabbitMQ %s, but the stack outputs specify %s", n.Version, s.Series)
 		},
 		explain: func(e *Examination, _ NodeStatus) (string, []string) {
-			means := "The node runs a different RabbitMQ release series than the stack outputs specify. Either an " +
+			explanation := "The node runs a different RabbitMQ release series than the stack outputs specify. " +
+				"Either an " +
 				"upgrade was refused or interrupted, or an image tag now points to another version. `warren up` " +
 				"completes the upgrade, or explains why it cannot."
-			return means, []string{e.upCommand()}
+			return explanation, []string{e.upCommand()}
 		},
 	},
 	{
@@ -438,14 +455,14 @@ var uniformityRules = []rule[NodeStatus]{
 }
 
 func explainVersionMismatch(e *Examination, _ NodeStatus) (string, []string) {
-	means := "The nodes run different versions, which should only happen during an upgrade. Either an " +
+	explanation := "The nodes run different versions, which should only happen during an upgrade. Either an " +
 		"upgrade was interrupted, or an image tag now points to another version. `warren up` completes the upgrade."
-	return means, []string{e.upCommand()}
+	return explanation, []string{e.upCommand()}
 }
 
 func explainFeatureFlags(_ *Examination, n NodeStatus) (string, []string) {
-	means := "A node cannot stay in the cluster without a feature flag that the other nodes have enabled."
-	return means, []string{dockerExec(n, "rabbitmqctl", "enable_feature_flag", "all")}
+	explanation := "A node cannot stay in the cluster without a feature flag that the other nodes have enabled."
+	return explanation, []string{dockerExec(n, "rabbitmqctl", "enable_feature_flag", "all")}
 }
 
 // compareWithPeers returns the most common value among all nodes, and reports whether node has a different

@@ -12,14 +12,14 @@ import (
 // classicRules apply to queues that are not replicated.
 var classicRules = []rule[*plan.Queue]{
 	{
-		kind: "queue-down", final: true,
+		kind: "queue-down", skipsRemainingRules: true,
 		causes: nodeUnavailableKinds,
 		check: func(_ *Status, q *plan.Queue) string {
 			return reportIf(q.Down(), "is %s, and exists only on %s", q.Status, joinNodeNames(hostingNodes(q)))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			fix := []string{"# Start the queue's node. If the node is already running, its log shows why the queue " +
-				"is not:"}
+			fix := []string{"# Start the queue's node. If the node is already running, check its log to see why " +
+				"the queue is down:"}
 			for _, node := range e.Status.Nodes {
 				if slices.Contains(hostingNodes(q), plan.NodeName(node.NodeName)) {
 					fix = append(fix, dockerLogs(node.Container))
@@ -37,10 +37,11 @@ var classicRules = []rule[*plan.Queue]{
 				"is a classic queue, so it exists only on %s", joinNodeNames(hostingNodes(q)))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			means := "A classic queue is stored on a single node. It is unavailable while that node is down, and " +
+			explanation := "A classic queue is stored on a single node. It is unavailable while that node is down, " +
+				"and " +
 				"is lost if the node's disk fails. A quorum queue (x-queue-type=quorum) is replicated. The type of an " +
 				"existing queue cannot be changed."
-			return means, []string{
+			return explanation, []string{
 				"# To keep the messages, move them to a new quorum queue: see `warren move-queue --help`.",
 				"# Otherwise, stop the queue's clients, then delete it with its bindings. This fails if it has " +
 					"messages or " +
@@ -61,16 +62,16 @@ var replicaRules = []rule[*plan.Queue]{
 		// A queue is half deleted if none of its replicas is running although their nodes are. Deleting it
 		// discards any data that the replicas still have on disk. The fix warns about this, because the replicas
 		// may have stopped for a reason other than a deletion.
-		kind: "queue-half-deleted", final: true,
+		kind: "queue-half-deleted", skipsRemainingRules: true,
 		check: func(s *Status, q *plan.Queue) string {
 			return reportIf(len(q.Replicas) > 0 && s.state.HalfDeleted(q),
 				"is half deleted: its nodes (%s) are running, but none of its replicas is", joinNodeNames(q.Members()))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			means := "The queue exists, but none of its replicas is running even though their nodes are. Most " +
+			explanation := "The queue exists, but none of its replicas is running even though their nodes are. Most " +
 				"likely a deletion of the queue was interrupted, and its messages are gone. The queue accepts no " +
 				"messages, but it does not block anything else."
-			return means, []string{
+			return explanation, []string{
 				"# If nobody deleted the queue, do not delete it now, because its messages may still be on disk.",
 				"# The log may show why its replicas are not running:",
 				dockerLogs(e.anyNode().Container),
@@ -121,9 +122,11 @@ var replicaRules = []rule[*plan.Queue]{
 			return reportIf(len(nonVoters) > 0, "its replicas on %s are not voters yet", joinNodeNames(nonVoters))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			means := "A new replica only counts towards the majority once it has caught up. Until then, do not " +
+			explanation := "A new replica only counts towards the majority once it has caught up. Until then, do " +
+				"not " +
 				"stop or remove the nodes that host the queue's other replicas."
-			return means, []string{"# Check again in a minute. If the problem persists:", e.replicaStatusCommand(q)}
+			return explanation,
+				[]string{"# Check again in a minute. If the problem persists:", e.replicaStatusCommand(q)}
 		},
 	},
 	{
@@ -132,16 +135,17 @@ var replicaRules = []rule[*plan.Queue]{
 			var lags []string
 			for _, r := range q.Replicas {
 				if r.Lag > 0 {
-					lags = append(lags, fmt.Sprintf("%s is missing %d", r.Node.Host(), r.Lag))
+					lags = append(lags, fmt.Sprintf("%s is %d log entries behind", r.Node.Host(), r.Lag))
 				}
 			}
 			return reportIf(len(lags) > 0,
-				"its replicas have not caught up: %s log entries", strings.Join(lags, ", "))
+				"its replicas have not caught up: %s", strings.Join(lags, ", "))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			means := "A replica is missing messages that the others have. It was offline, or its node or network " +
+			explanation := "A replica is missing messages that the others have. It was offline, or its node or " +
+				"network " +
 				"is slow. Until it has caught up, do not stop the nodes that host the queue's other replicas."
-			return means, []string{
+			return explanation, []string{
 				"# Check again in a minute. If the lag is not shrinking, the node is overloaded or its disk is slow:",
 				e.replicaStatusCommand(q),
 			}
@@ -176,10 +180,11 @@ var replicaRules = []rule[*plan.Queue]{
 				"is a quorum queue that can expire while it contains delayed messages")
 		},
 		explain: func(e *Examination, _ *plan.Queue) (string, []string) {
-			means := "Frameworks such as Symfony Messenger and Laravel declare a delay queue with x-expires before " +
+			explanation := "Frameworks such as Symfony Messenger and Laravel declare a delay queue with x-expires " +
+				"before " +
 				"each publish. That renews the expiry of a classic queue, but a quorum queue still expires. RabbitMQ " +
 				"then deletes the queue with the messages that are waiting in it, and does not dead-letter them."
-			return means, []string{
+			return explanation, []string{
 				"# Have the application declare the queue as a classic queue, or without an expiry. If the virtual host",
 				"# has default_queue_type: quorum, change that to classic in the definitions file and deploy:",
 				e.upCommand(),

@@ -73,7 +73,7 @@ func (sidecar SidecarStatus) OK() bool {
 // final set has matched, the later rules are skipped.
 var sidecarRules = []rule[SidecarStatus]{
 	{
-		kind: "helper-missing", final: true,
+		kind: "helper-missing", skipsRemainingRules: true,
 		check: func(_ *Status, sidecar SidecarStatus) string {
 			return reportIf(sidecar.State == cluster.StateMissing, "%s does not exist",
 				sidecarDescriptions[sidecar.Role])
@@ -83,24 +83,25 @@ var sidecarRules = []rule[SidecarStatus]{
 		},
 	},
 	{
-		kind: "helper-down", final: true,
+		kind: "helper-down", skipsRemainingRules: true,
 		causes: []Kind{LeftByFault},
 		check: func(_ *Status, sidecar SidecarStatus) string {
 			return reportIf(sidecar.State != stateRunning, "%s is %s", sidecarDescriptions[sidecar.Role],
 				sidecar.State)
 		},
 		explain: func(e *Examination, sidecar SidecarStatus) (string, []string) {
-			means := sidecarRunbook(sidecar.Role)
+			explanation := sidecarRunbook(sidecar.Role)
 			switch sidecar.State {
 			case "paused":
-				return means, []string{shellCommand("docker", "unpause", sidecar.Container)}
+				return explanation, []string{shellCommand("docker", "unpause", sidecar.Container)}
 			case cluster.StateUnreachable:
-				return means, []string{"# Start the host that runs this container."}
+				return explanation, []string{"# Start the host that runs this container."}
 			}
 			if isMonitoringRole(sidecar.Role) {
-				return means, []string{dockerLogs(sidecar.Container), shellCommand("docker", "start", sidecar.Container)}
+				return explanation,
+					[]string{dockerLogs(sidecar.Container), shellCommand("docker", "start", sidecar.Container)}
 			}
-			return means, []string{dockerLogs(sidecar.Container), e.upCommand()}
+			return explanation, []string{dockerLogs(sidecar.Container), e.upCommand()}
 		},
 	},
 	{

@@ -22,7 +22,7 @@ func nodeRules(s Stack) []Rule {
 			Name:        "NodeDown",
 			When:        "a node is not responding",
 			Expr:        `up{job="rabbitmq"} == 0`,
-			For:         afterRestart,
+			For:         restartGracePeriod,
 			Severity:    Warning,
 			Summary:     "Node {{ $labels.node }} is not responding.",
 			Description: RunbookNodeDown,
@@ -165,7 +165,7 @@ func queueRules(s Stack) []Rule {
 			Name:        "QueueWithoutLeader",
 			When:        "a majority of a queue's replicas is unavailable",
 			Expr:        `min(warren_queues_without_leader{job="warren"}) > 0`,
-			For:         afterTwoObservations,
+			For:         twoAgentPolls,
 			Severity:    Critical,
 			Summary:     "{{ $value }} queues have no leader.",
 			Description: RunbookQueueNoLeader,
@@ -176,7 +176,7 @@ func queueRules(s Stack) []Rule {
 			Name:        "ElectionsRepeat",
 			When:        "there were more than five leader elections per queue, on average, in the last minute",
 			Expr:        electionsPerGroup("1m") + ` > 5`,
-			For:         afterTwoObservations,
+			For:         twoAgentPolls,
 			Severity:    Critical,
 			Summary:     "Queues have averaged {{ $value | humanize }} leader elections in the last minute.",
 			Description: RunbookElectionsRepeat,
@@ -186,7 +186,7 @@ func queueRules(s Stack) []Rule {
 			Name:        "QueueDown",
 			When:        "a classic queue is not running",
 			Expr:        `min(warren_queues_down{job="warren"}) > 0`,
-			For:         afterRestart,
+			For:         restartGracePeriod,
 			Severity:    Critical,
 			Summary:     "{{ $value }} classic queues are not running.",
 			Description: RunbookQueueDown,
@@ -196,22 +196,22 @@ func queueRules(s Stack) []Rule {
 			Name:        "TooFewReplicas",
 			When:        "a queue has fewer replicas than it was declared with",
 			Expr:        `max(warren_queues_lacking_replicas{job="warren"}) > 0`,
-			For:         afterRestart,
+			For:         restartGracePeriod,
 			Severity:    Warning,
 			Summary:     "{{ $value }} queues have fewer replicas than they were declared with.",
 			Description: RunbookTooFewReplicas,
 			Fix:         []string{s.doctorCommand()},
 		},
 		{
-			// The replicas on a stopped node are offline too, but NodeDown already covers that case. RabbitMQ lists
-			// a replica as online whenever its node is running, so the nodes count their stopped replicas
-			// separately.
+			// This alert requires all nodes to be up, because NodeDown covers the replicas on a stopped node. It
+			// also checks the nodes' own count of stopped replicas, because RabbitMQ lists a stopped replica as
+			// online while its node is running.
 			Name: "ReplicasOffline",
 			When: "all nodes are running, but some queue replicas are offline",
 			Expr: fmt.Sprintf(`(max(warren_queues_with_offline_replicas{job="warren"}) > 0`+
 				` or max(warren_raft_stopped_replicas{job="rabbitmq"}) > 0) and on () %s == %d`,
 				nodesUp, len(s.Nodes)),
-			For:         afterRestart,
+			For:         restartGracePeriod,
 			Severity:    Warning,
 			Summary:     "All nodes are running, but {{ $value }} queues have offline replicas.",
 			Description: RunbookReplicaOffline,
@@ -271,8 +271,8 @@ func queueRules(s Stack) []Rule {
 }
 
 // deadLettered returns an expression that counts the messages that were dead-lettered or dropped in the
-// last five minutes for the given reasons. Each reason has its own metric, and some RabbitMQ series do not
-// export all of them. One selector cannot cover all the metrics: increase drops the metric name, and
+// last five minutes for the given reasons. Each reason has its own metric, and some RabbitMQ versions do
+// not export all of them. One selector cannot cover all the metrics: increase drops the metric name, and
 // Prometheus rejects the resulting series because their labels are identical. Each metric is therefore
 // summed separately.
 func deadLettered(reasons ...string) string {
@@ -300,7 +300,7 @@ func balancerRules(s Stack) []Rule {
 			Name:     "VirtualAddressDown",
 			When:     "no load balancer is responding at the virtual address",
 			Expr:     `max(warren_virtual_address_answers{job="warren"}) == 0`,
-			For:      afterTwoObservations,
+			For:      twoAgentPolls,
 			Severity: Critical,
 			Summary:  "No load balancer is responding at the virtual address.",
 			Description: "Clients that use only this address cannot connect. Either no host has taken over the " +
@@ -327,7 +327,7 @@ func balancerRules(s Stack) []Rule {
 			Expr: `max by (balancer, container, node) (label_replace(` +
 				`haproxy_server_status{job="haproxy",proxy="amqp",state="UP",server!~".*-minority"},` +
 				` "node", "$1", "server", "(.*)")) == 0 and on (node) up{job="rabbitmq"} == 1`,
-			For:      afterRestart,
+			For:      restartGracePeriod,
 			Severity: Warning,
 			Summary: "Load balancer {{ $labels.balancer }} is not sending clients to the running node {{ " +
 				"$labels.node }}.",
@@ -342,8 +342,8 @@ func balancerRules(s Stack) []Rule {
 const jobAgents = "warren"
 
 // Normally a single agent exports the cluster-wide metrics, and another agent takes over when the first
-// agent's node stops. During a partition, agents on both sides export them. Alerts therefore aggregate
-// these metrics so that the agent with the most complete view takes precedence.
+// agent's node stops. During a partition, agents on both sides export them. Alerts therefore use min or max,
+// whichever selects the value from the agent that sees more of the cluster.
 
 // agentClock is the current time on an agent's host.
 const agentClock = `warren_agent_time_seconds{job="warren"}`
@@ -354,7 +354,7 @@ func agentRules(s Stack) []Rule {
 			Name:     "ClockSkew",
 			When:     "the clocks of a host and of Prometheus differ by more than 5 s",
 			Expr:     `abs(` + agentClock + ` - timestamp(` + agentClock + `)) > 5`,
-			For:      afterRestart,
+			For:      restartGracePeriod,
 			Severity: Warning,
 			Summary: "The clock of {{ $labels.agent }} differs from Prometheus' by {{ $value | " +
 				"humanizeDuration }}.",
@@ -366,7 +366,7 @@ func agentRules(s Stack) []Rule {
 			Name:     "TaskOverdue",
 			When:     "a [routine task](day-two.md#run-routine-work-on-a-timer) has failed or has not run",
 			Expr:     `time() - max by (task) (warren_task_due_seconds{job="warren"}) > 0`,
-			For:      afterRestart,
+			For:      restartGracePeriod,
 			Severity: Warning,
 			Summary:  "The task {{ $labels.task }} is overdue by {{ $value | humanizeDuration }}.",
 			Description: "The task has failed, or its timer is not running. Without backups, recent messages " +
@@ -426,7 +426,7 @@ func selfMonitoringRules(s Stack) []Rule {
 			Name:        "PrometheusDown",
 			When:        "the Prometheus on the other host is not responding",
 			Expr:        `up{job="prometheus"} == 0`,
-			For:         afterRestart,
+			For:         restartGracePeriod,
 			Severity:    Warning,
 			Summary:     "Prometheus {{ $labels.monitor }} is not responding.",
 			Description: RunbookMonitoringDown,
@@ -436,7 +436,7 @@ func selfMonitoringRules(s Stack) []Rule {
 			Name:        "AlertmanagerDown",
 			When:        "an Alertmanager is not responding",
 			Expr:        `up{job="alertmanager"} == 0`,
-			For:         afterRestart,
+			For:         restartGracePeriod,
 			Severity:    Warning,
 			Summary:     "Alertmanager {{ $labels.monitor }} is not responding.",
 			Description: RunbookMonitoringDown,

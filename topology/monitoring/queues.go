@@ -103,7 +103,7 @@ func queuesNotReadRule(s Stack) Rule {
 		Name:     "QueuesNotRead",
 		When:     "a node is running, but is not reporting the metrics of the monitored queues",
 		Expr:     `up{job="` + jobQueues + `"} == 0 and on (node) up{job="rabbitmq"} == 1`,
-		For:      afterRestart, // longer than the restart of a node
+		For:      restartGracePeriod, // longer than the restart of a node
 		Severity: Warning,
 		Summary: "Node {{ $labels.node }} is running, but is not reporting the metrics of the monitored " +
 			"queues.",

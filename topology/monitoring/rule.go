@@ -59,12 +59,12 @@ const (
 	// afterThreeScrapes tolerates a failed scrape, and the few seconds that the parts of a cluster need to
 	// notice the same failure.
 	afterThreeScrapes = 3 * scrapeInterval
-	// afterTwoObservations is for conditions that the agent, Warren's helper process in a node's container,
+	// twoAgentPolls is for conditions that the agent, Warren's helper process in a node's container,
 	// reports about queues. The agent observes the queues every 15 seconds, and a single observation that
 	// happens to catch an election must not fire an alert.
-	afterTwoObservations = 30 * time.Second
-	// afterRestart is longer than the restart of a node, so a restart does not fire the alert.
-	afterRestart = 2 * time.Minute
+	twoAgentPolls = 30 * time.Second
+	// restartGracePeriod is longer than the restart of a node, so a restart does not fire the alert.
+	restartGracePeriod = 2 * time.Minute
 	// whenSustained is for conditions that must last a while before they can be distinguished from a brief
 	// spike.
 	whenSustained = 10 * time.Minute

@@ -48,5 +48,5 @@ func TestReloadIsDetectedByNewHAProxyProcess(t *testing.T) {
 	// first reload started.
 	require.ErrorContains(t, reloadHAProxy(ctx, c), "HAProxy has no new process (7, 1001)")
 	assert.NotContains(t, engine.Requests(), "POST /containers/"+haproxyContainer(c)+"/kill",
-		"after a signal through Docker, the engine would no longer restart the container")
+		"the reload must not use docker kill, which disables the container's restart policy")
 }

@@ -9,7 +9,7 @@
 
 # A typo must not affect the wrong stack. Variables are therefore accepted only on the command line, and
 # unknown targets and variables are rejected before anything runs.
-VARIABLES := STACK LOST YES UPGRADE HOURS SEED FORCE MODULE
+VARIABLES := STACK LOST YES UPGRADE HOURS SEED FORCE MODULE BUDGET SHARD RERUN
 GOALS := $(shell sed -n 's/^\.PHONY: //p' $(firstword $(MAKEFILE_LIST)))
 given = $(strip $(foreach name,$2,$(if $(filter $1,$(firstword $(origin $(name)))),$(name))))
 ifneq ($(filter-out $(GOALS),$(MAKECMDGOALS)),)
@@ -105,21 +105,43 @@ lint: ## run gofmt, vet and golangci-lint
 	@.warren/tools/golangci-lint run ./...
 	@cd clients && ../.warren/tools/golangci-lint run ./...
 
+# With --keep-going, a step that fails does not hide the results of the later steps.
 .PHONY: test
-test: unit examples lint ## run all required checks: unit tests, linters and tests on real clusters
+test: ## run all required checks: unit tests, linters and tests on real clusters
+	@$(MAKE) --no-print-directory --keep-going unit examples lint cluster-tests
+
+.PHONY: cluster-tests
+cluster-tests: ## run the short tier of the tests on real clusters
 	@tools/install
 	@tools/install yaml
 	@images/build $(TEST_IMAGES)
 	@tools/cluster-tests
 
 .PHONY: test-faults
-test-faults: ## run the long tests (several hours): all faults and diagnoses, rolling restarts and scaling
-	@tools/install
-	@images/build $(ALL_IMAGES)
-	@WARREN_SCHEDULES=100000 go test -count=1 -timeout 60m ./internal/plan/...
-	@WARREN_SCHEDULES=100000 go -C clients test -count=1 -timeout 60m -run 'TestSchedules|TestSlowBroker|TestWhatIsReceived|TestMutants'
-	@tools/cluster-tests --long
+test-faults: ## run all long tests, which takes many hours: models, the long suite, and the alerts of every fault
+	@$(MAKE) --no-print-directory --keep-going model-tests long-suite alert-tests
+
+.PHONY: model-tests
+model-tests: ## run many random schedules against the models of the planner and the client
+	@status=0; export WARREN_SCHEDULES=100000; \
+		go test -count=1 -timeout 60m ./internal/plan/... || status=1; \
+		go -C clients test -count=1 -timeout 60m -run 'TestSchedules|TestSlowBroker|TestWhatIsReceived|TestMutants' || status=1; \
+		exit $$status
+
+.PHONY: long-suite
+long-suite: test-images ## run the cluster tests that have not passed on this code; accepts BUDGET, SHARD and RERUN
+	@tools/cluster-tests --long $(if $(BUDGET),--budget $(BUDGET)) $(if $(SHARD),--shard $(SHARD)) \
+		$(call flag,RERUN,--rerun)
+
+.PHONY: alert-tests
+alert-tests: test-images ## check that every fault fires its alerts
 	@WARREN_TEST_FAULTS=all tools/cluster-tests ./test/alerts -run TestFaultsFireTheirAlerts -timeout 10h
+
+.PHONY: test-images
+test-images: ## install the tools and images that the long tests need
+	@tools/install
+	@tools/install yaml
+	@images/build $(ALL_IMAGES)
 
 .PHONY: release
 release: ## build archives, checksums and Debian packages into dist/; publishes nothing

@@ -24,6 +24,8 @@ var images = []string{"warren/rabbitmq:4.3", "warren/rabbitmq:4.0", "warren/rabb
 
 // TestAgentRunsACluster starts and stops a cluster of each RabbitMQ release series. It uses only the agent
 // to do so, without Pulumi.
+//
+//cluster:long
 func TestAgentRunsACluster(t *testing.T) {
 	for _, image := range images {
 		t.Run(image, func(t *testing.T) {

@@ -18,6 +18,8 @@ import (
 // leftover file on each volume. The cluster must still form, even though RabbitMQ may be unable to boot
 // with such a file. A node with the file must not be mistaken for a node with data, or the other nodes
 // would wait for it.
+//
+//cluster:long
 func TestInterruptedFirstBoot(t *testing.T) {
 	for _, image := range images {
 		t.Run(image, func(t *testing.T) {

@@ -19,6 +19,8 @@ import (
 // rabbit1 before the other nodes. rabbit1 is now empty and is the first seed, so it might take this for the
 // stack's first start and form a new cluster. It must not: it has to wait for the other nodes and rejoin
 // the original cluster.
+//
+//cluster:long
 func TestANodeThatWasResetWaitsForItsCluster(t *testing.T) {
 	for _, image := range images {
 		t.Run(image, func(t *testing.T) {

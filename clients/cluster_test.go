@@ -19,6 +19,8 @@ import (
 // Every field of a message survives a round trip through a quorum queue and a classic queue on a real
 // broker. All other cluster tests of the client library are in ../test/clients. This one is here because it
 // needs drawMessage, the generator of random messages, which it shares with this package's unit tests.
+//
+//cluster:shared
 func TestEveryFieldThroughTheBroker(t *testing.T) {
 	const timeout = 2 * time.Minute
 	data, err := os.ReadFile(os.Getenv("WARREN_TEST_OUTPUTS"))

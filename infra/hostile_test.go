@@ -26,6 +26,8 @@ import (
 
 // TestHostileCallersAndNames floods an agent's port with requests. It then replaces a node's volume while
 // the cluster has queues with unusual names.
+//
+//cluster:long
 func TestHostileCallersAndNames(t *testing.T) {
 	s := livestack.New(t, nil)
 	out := s.MustUp()

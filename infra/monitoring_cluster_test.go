@@ -29,6 +29,8 @@ import (
 
 // TestMonitoring checks the metrics, dashboards, alerts and logs of a stack with monitoring, through node
 // failures and changes of settings.
+//
+//cluster:long
 func TestMonitoring(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:logFormat": "json", "warren:monitoring": map[string]any{"queues": monitoredQueues},

@@ -41,6 +41,8 @@ func containersOf(t *testing.T, s *livestack.Stack) string {
 // the stack outputs, which all other commands use to find the cluster. It also checks that the Erlang
 // cookie does not depend on Pulumi's passphrase. Finally, a second clone of the repository, which has its
 // own Pulumi state for the same stack, must neither take over nor delete anything.
+//
+//cluster:long
 func TestRefusedDeploymentsChangeNothing(t *testing.T) {
 	s := livestack.New(t, nil)
 	out := s.MustUp()
@@ -99,6 +101,8 @@ func TestRefusedDeploymentsChangeNothing(t *testing.T) {
 }
 
 // A preview must show that a stopped node would be replaced, without changing anything.
+//
+//cluster:long
 func TestAPreviewOfAStoppedNodeChangesNothing(t *testing.T) {
 	s := livestack.New(t, nil)
 	out := s.MustUp()

@@ -17,6 +17,8 @@ import (
 // TestTrials checks the trial node, a short-lived node that validates new settings before they are applied
 // to the cluster. No node may be replaced if the new settings do not work, and harmless settings must be
 // deployed.
+//
+//cluster:long
 func TestTrials(t *testing.T) {
 	s := livestack.New(t, nil)
 	s.MustUp()

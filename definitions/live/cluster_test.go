@@ -203,6 +203,8 @@ func requireLoginRefused(t *testing.T, c *cluster.Cluster, user, password, vhost
 		}))
 }
 
+//cluster:long
+//cluster:shared
 func TestLargeApplication(t *testing.T) {
 	c := livetest.Open(t)
 	enablePlugins(t, c)
@@ -429,6 +431,9 @@ func deleteTestDefinitions(c *cluster.Cluster) {
 }
 
 // RabbitMQ's well-known default user must not exist.
+//
+//cluster:long
+//cluster:shared
 func TestGuestUserDoesNotExist(t *testing.T) {
 	state, _ := readAndParse(t, livetest.Open(t), "")
 	for _, user := range state.Actual.OfKind(definitions.User) {

@@ -19,6 +19,9 @@ import (
 // TestTutorialsSetupRuns declares the definitions of the tutorial stack on the release series that the
 // tutorial uses. The requests in the tutorial's own setup script must then succeed without changing
 // anything.
+//
+//cluster:long
+//cluster:shared
 func TestTutorialsSetupRuns(t *testing.T) {
 	stack := livestack.New(t, map[string]any{
 		"warren:image": "warren/rabbitmq:3.10", "warren:application": "examples/application/tutorial.yaml",

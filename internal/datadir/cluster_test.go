@@ -22,6 +22,8 @@ import (
 
 // TestAnInterruptedMoveLosesNothing interrupts moves between a volume and two directories at various
 // points, and then requests either the old or the new location.
+//
+//cluster:long
 func TestAnInterruptedMoveLosesNothing(t *testing.T) {
 	docker, err := engine.Connect(topology.Host{})
 	require.NoError(t, err)

@@ -29,6 +29,8 @@ import (
 
 // A probe measures something on the engine's machine by running a command in a short-lived container. The
 // probes must return plausible values, and must remove their containers.
+//
+//cluster:long
 func TestProbesOfTheEngine(t *testing.T) {
 	docker, err := Connect(topology.Host{})
 	require.NoError(t, err)
@@ -74,6 +76,8 @@ func TestProbesOfTheEngine(t *testing.T) {
 // Running a command in a container takes over the HTTP connection to the engine, and each transport
 // implements that differently. The test also checks that the current client library can decode the
 // responses of an older engine.
+//
+//cluster:long
 func TestEveryTransport(t *testing.T) {
 	local, err := Connect(topology.Host{})
 	require.NoError(t, err)

@@ -25,6 +25,8 @@ import (
 // as soon as a node is gone. The test kills a node that leads several queues. For each queue, a follower on
 // another node must start an election immediately. As a control, the test then disables the module. The
 // queues still get new leaders, but no immediate election may be logged.
+//
+//cluster:shared
 func TestFollowersCallElectionsAtOnce(t *testing.T) {
 	c := livetest.Open(t)
 	victim, survivors := c.Nodes()[2], c.Nodes()[:2]
@@ -53,6 +55,8 @@ func TestFollowersCallElectionsAtOnce(t *testing.T) {
 // before the node returns. The test has three queues with one message each. As a control, one of them is
 // configured to wait 45 seconds for a disconnected consumer, almost as long as RabbitMQ 4.3 does by
 // default. The messages of the other two queues must be redelivered first.
+//
+//cluster:shared
 func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 	c := livetest.Open(t)
 	openChannel := func(node int) *amqp.Channel {

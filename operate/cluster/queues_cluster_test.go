@@ -14,6 +14,8 @@ import (
 )
 
 // The test observes queues of each type one by one and in bulk, and compares the results.
+//
+//cluster:shared
 func TestBulkAndIndividualQueriesAgree(t *testing.T) {
 	c := livetest.Open(t)
 	// Names with shell syntax, leading dashes or non-ASCII characters must reach the bulk query intact.

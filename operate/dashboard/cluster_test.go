@@ -24,6 +24,8 @@ import (
 
 // TestThePageShowsAKilledLeader runs the dashboard against a real stack with clients. Set
 // WARREN_SCREENSHOTS to a directory to save screenshots.
+//
+//cluster:long
 func TestThePageShowsAKilledLeader(t *testing.T) {
 	// Check that Chromium is available before spending time on a deployment.
 	findChromium(t)

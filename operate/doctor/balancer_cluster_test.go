@@ -58,6 +58,8 @@ done`
 
 // TestTheLoadBalancerFollowsReadiness disrupts a node in several ways, and checks that its agent or HAProxy
 // detects each of them.
+//
+//cluster:shared
 func TestTheLoadBalancerFollowsReadiness(t *testing.T) {
 	c := livetest.Open(t)
 	ctx := t.Context()

@@ -25,6 +25,7 @@ import (
 	"warren/verify/fault"
 )
 
+//cluster:shared
 func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 	c := livetest.Open(t)
 	examination, err := doctor.Examine(t.Context(), c, fault.Leftovers)
@@ -40,6 +41,9 @@ func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 }
 
 // TestFaultsAreDiagnosed injects faults and checks that the doctor makes the expected diagnoses.
+//
+//cluster:long
+//cluster:shared
 func TestFaultsAreDiagnosed(t *testing.T) {
 	c := livetest.Open(t)
 	target := livetest.DeclareQuorumQueue(t, c)
@@ -77,6 +81,9 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 
 // TestMishapsAreDiagnosedAndFixed causes problems that no fault covers, and fixes them with the commands
 // that the doctor suggests.
+//
+//cluster:long
+//cluster:shared
 func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 	c := livetest.Open(t)
 	node, overloadedNode := c.Nodes()[2], c.Nodes()[0]

@@ -22,6 +22,8 @@ import (
 // The test kills two of three nodes, which stops a quorum queue and a classic queue. `warren doctor` must
 // still report both by name, although RabbitMQ omits stopped queues when it is asked to list queues with
 // their message counts.
+//
+//cluster:shared
 func TestStoppedQueuesAreReported(t *testing.T) {
 	c := livetest.Open(t)
 	victims := c.Nodes()[1:3]

@@ -18,6 +18,7 @@ import (
 	"warren/test/livetest"
 )
 
+//cluster:shared
 func TestObservationIsComplete(t *testing.T) {
 	c := livetest.Open(t)
 	target := livetest.DeclareQuorumQueue(t, c)
@@ -67,6 +68,7 @@ func majorMinor(version string) string {
 	return strings.Join(parts[:min(len(parts), 2)], ".")
 }
 
+//cluster:shared
 func TestConnectionsLandOnEveryNode(t *testing.T) {
 	c := livetest.Open(t)
 	spread, err := doctor.MeasureSpread(t.Context(), c)
@@ -86,6 +88,8 @@ func TestConnectionsLandOnEveryNode(t *testing.T) {
 
 // A frozen node never responds, and it makes its peers respond slowly. Observe must still return in a
 // limited time.
+//
+//cluster:shared
 func TestObservationIsBoundedWhileNodesAreSilent(t *testing.T) {
 	c := livetest.Open(t)
 	frozen := c.Nodes()[1]
@@ -100,6 +104,7 @@ func TestObservationIsBoundedWhileNodesAreSilent(t *testing.T) {
 	assert.False(t, status.Healthy())
 }
 
+//cluster:shared
 func TestWaitHealthyReportsTheProblems(t *testing.T) {
 	c := livetest.Open(t)
 	node := c.Nodes()[0]
@@ -113,6 +118,7 @@ func TestWaitHealthyReportsTheProblems(t *testing.T) {
 	assert.ErrorIs(t, err, context.DeadlineExceeded)
 }
 
+//cluster:shared
 func TestKilledContainerStaysDeadUntilItIsStarted(t *testing.T) {
 	c := livetest.Open(t)
 	node := c.Nodes()[0]
@@ -127,6 +133,7 @@ func TestKilledContainerStaysDeadUntilItIsStarted(t *testing.T) {
 	assert.False(t, after.State.Restarting)
 }
 
+//cluster:shared
 func TestExec(t *testing.T) {
 	c := livetest.Open(t)
 	node := c.Nodes()[0]

@@ -26,6 +26,8 @@ import (
 
 // TestAQueueMovesWhileMessagesFlow moves a classic queue to a quorum queue, and interrupts the move once.
 // Messages are published through an exchange throughout, and for a while also directly to the old queue.
+//
+//cluster:shared
 func TestAQueueMovesWhileMessagesFlow(t *testing.T) {
 	c := livetest.Open(t)
 	move := setUpMove(t, c)

@@ -40,6 +40,8 @@ const notificationTimeout = 2 * time.Minute
 
 // This test checks that an alert reaches its receiver, and that a broken alert rule fails a scenario. Both
 // checks share one stack.
+//
+//cluster:long
 func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:monitoring": true})
 	out := s.MustUp()
@@ -131,6 +133,8 @@ func startWebhook(t *testing.T, s *livestack.Stack, name string) (severities <-c
 
 // This test runs the faults named in WARREN_TEST_FAULTS, which is a comma-separated list or "all". Running
 // all faults takes hours. The test logs the rows of the table in docs/monitoring.md.
+//
+//cluster:manual
 func TestFaultsFireTheirAlerts(t *testing.T) {
 	names := os.Getenv("WARREN_TEST_FAULTS")
 	if names == "" {

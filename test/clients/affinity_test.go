@@ -18,6 +18,8 @@ import (
 // With WithAffinity, producers move to the node that hosts their queue's leader, whether they started on
 // another node or connect through the load balancer. They follow when the leader changes, and every message
 // is confirmed in the meantime.
+//
+//cluster:shared
 func TestAffinityFollowsTheLeader(t *testing.T) {
 	outputs := readOutputs(t)
 	engine := newEngine(t)

@@ -57,6 +57,7 @@ func runConsumer(t *testing.T, c *Client, queue string, h Handler,
 	return stop
 }
 
+//cluster:shared
 func TestDeclarations(t *testing.T) {
 	c := newClusterClient(t, []string{readOutputs(t).AMQPURL})
 	ctx := testContext(t, testTimeout)
@@ -92,6 +93,7 @@ func TestDeclarations(t *testing.T) {
 	require.NoError(t, c.DeleteQueue(ctx, "no such queue"))
 }
 
+//cluster:shared
 func TestRequestAndReply(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	c := newClusterClient(t, []string{uri})
@@ -124,6 +126,8 @@ func TestRequestAndReply(t *testing.T) {
 }
 
 // A quorum queue with delayed retry waits before it redelivers a failed message.
+//
+//cluster:shared
 func TestDelayedRetry(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	c := newClusterClient(t, []string{uri})
@@ -151,6 +155,8 @@ func TestDelayedRetry(t *testing.T) {
 }
 
 // A stream consumer starts at the beginning, and resumes where it left off after a reconnect.
+//
+//cluster:shared
 func TestStream(t *testing.T) {
 	const messages = 500
 	outputs := readOutputs(t)
@@ -208,6 +214,8 @@ func countInto(count *atomic.Int64) Handler {
 
 // On a queue with a single active consumer, the second consumer waits until the first one stops. The
 // periodic health checks that WithProbe enables must not change which consumer is active.
+//
+//cluster:shared
 func TestSingleActiveConsumer(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	c := newClusterClient(t, []string{uri})
@@ -228,6 +236,8 @@ func TestSingleActiveConsumer(t *testing.T) {
 }
 
 // While an exclusive consumer is running, other consumers wait. They take over when it stops.
+//
+//cluster:shared
 func TestExclusiveConsumer(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	c := newClusterClient(t, []string{uri})

@@ -20,6 +20,7 @@ import (
 // discard is a handler that accepts every message and does nothing with it.
 func discard(context.Context, Delivery) error { return nil }
 
+//cluster:shared
 func TestDeletedQueue(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	queue := declareQueue(t, uri, nil)
@@ -44,6 +45,7 @@ func TestDeletedQueue(t *testing.T) {
 	require.NoError(t, stop())
 }
 
+//cluster:shared
 func TestRequiredQueue(t *testing.T) {
 	c, err := NewConsumer([]string{readOutputs(t).AMQPURL}, "no such queue", discard, WithRequiredQueue())
 	require.NoError(t, err)
@@ -52,6 +54,8 @@ func TestRequiredQueue(t *testing.T) {
 
 // Poison messages are dead-lettered. A message that always fails is dead-lettered at the delivery limit,
 // and a message that fails with ErrDeadLetter is dead-lettered immediately.
+//
+//cluster:shared
 func TestPoison(t *testing.T) {
 	const limit = 3
 	uri := readOutputs(t).AMQPURL
@@ -109,6 +113,8 @@ func TestPoison(t *testing.T) {
 
 // Shutdown waits for the running handlers and acknowledges their messages. The remaining messages are
 // requeued, and count as redelivered but not as failed.
+//
+//cluster:shared
 func TestGracefulShutdown(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	queue := declareQueue(t, uri, nil)
@@ -153,6 +159,8 @@ func TestGracefulShutdown(t *testing.T) {
 }
 
 // If a handler exceeds the shutdown timeout, its context is cancelled and Run returns an error.
+//
+//cluster:shared
 func TestShutdownTimeout(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	queue := declareQueue(t, uri, nil)

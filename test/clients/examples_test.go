@@ -14,6 +14,8 @@ import (
 )
 
 // The example applications build as a separate module and produce the expected output.
+//
+//cluster:shared
 func TestExamples(t *testing.T) {
 	outputs := readOutputs(t)
 	bin := t.TempDir()

@@ -24,6 +24,8 @@ var soakDuration = flag.Duration("soak", 30*time.Second, "how long to watch the 
 
 // The test publishes 100,000 messages through the load balancer while each node is killed and restarted in
 // turn, and the load balancer is restarted. Every message must be confirmed, and handled exactly once.
+//
+//cluster:shared
 func TestEveryMessageIsHandledOnceUnderFaults(t *testing.T) {
 	const (
 		messages = 100_000
@@ -124,6 +126,8 @@ func publishSteadily(t *testing.T, p *Producer, interval time.Duration, atLeast 
 // When the leaders of many queues fail together, each queue holds its own election. A producer that
 // publishes to all of them must find every new leader, even though confirms from some queues suggest that
 // the channel is healthy.
+//
+//cluster:shared
 func TestEveryQueueFindsItsNewLeader(t *testing.T) {
 	const (
 		queues         = 12
@@ -169,6 +173,8 @@ func TestEveryQueueFindsItsNewLeader(t *testing.T) {
 }
 
 // No goroutines or connections are leaked over 1,000 reconnects.
+//
+//cluster:shared
 func TestNoLeakOverManyReconnects(t *testing.T) {
 	const reconnects = 1000
 	outputs := readOutputs(t)
@@ -216,6 +222,8 @@ func TestNoLeakOverManyReconnects(t *testing.T) {
 }
 
 // Memory use does not grow while the broker is unreachable half of the time.
+//
+//cluster:shared
 func TestMemoryStaysFlat(t *testing.T) {
 	outputs := readOutputs(t)
 	queue := declareQueue(t, outputs.AMQPURL, nil)
@@ -272,6 +280,8 @@ func heapInUse() uint64 {
 // Consumers must not keep resubscribing while their queue has no majority. RabbitMQ applies all the
 // subscription attempts when the majority returns. Each abandoned subscription then receives messages,
 // which count as failed deliveries, and the queue drops a message that exceeds its delivery limit.
+//
+//cluster:shared
 func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	const consumers, outage = 3, 30 * time.Second
 	outputs := readOutputs(t)

@@ -52,6 +52,8 @@ func (load clusterLoad) cpuSince(before clusterLoad) (used time.Duration) {
 // Many producers and idle consumers put little load on the cluster. The load is only logged, not asserted.
 // After the node that hosts the queue leaders is killed, all producers must quickly get confirms again,
 // with at most two new connections each.
+//
+//cluster:shared
 func TestManyClients(t *testing.T) {
 	const queues, consumersPerClient = 10, 100
 	outputs := readOutputs(t)

@@ -16,6 +16,7 @@ import (
 	. "warren/clients"
 )
 
+//cluster:shared
 func TestFullQueue(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	queue := declareQueue(t, uri, amqp.Table{"x-max-length": 5, "x-overflow": "reject-publish"})
@@ -43,6 +44,7 @@ func TestFullQueue(t *testing.T) {
 	require.NoError(t, confirmation.Wait(testContext(t, testTimeout)))
 }
 
+//cluster:shared
 func TestUnroutable(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	queue := declareQueue(t, uri, nil)
@@ -75,6 +77,8 @@ func TestUnroutable(t *testing.T) {
 }
 
 // A message that causes a channel exception must not make other messages fail.
+//
+//cluster:shared
 func TestMissingExchange(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	queue := declareQueue(t, uri, nil)
@@ -100,6 +104,7 @@ func TestMissingExchange(t *testing.T) {
 	}
 }
 
+//cluster:shared
 func TestMemoryAlarm(t *testing.T) {
 	outputs := readOutputs(t)
 	queue := declareQueue(t, outputs.AMQPURL, nil)
@@ -138,6 +143,7 @@ func TestMemoryAlarm(t *testing.T) {
 	require.Equal(t, 2, states.count(Connected))
 }
 
+//cluster:shared
 func TestRefusedConnection(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	queue := declareQueue(t, uri, nil)
@@ -172,6 +178,7 @@ func TestRefusedConnection(t *testing.T) {
 	}
 }
 
+//cluster:shared
 func TestNoEndpointReachable(t *testing.T) {
 	unreachable := []string{"amqp://u:S3cret@127.0.0.1:1/", "amqp://u:S3cret@127.0.0.1:2/"}
 	var states stateLog

@@ -117,6 +117,8 @@ loopback_users = none
 
 // A client that trusts the CA can log in with a password or with a client certificate. A client that does
 // not trust the CA cannot connect.
+//
+//cluster:shared
 func TestTLSAndExternalAuthentication(t *testing.T) {
 	e := newEngine(t)
 	ca := newTestCA(t)

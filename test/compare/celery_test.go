@@ -26,6 +26,8 @@ const celeryTasks = 30
 
 // TestCelery checks that every task of a real Celery application runs, even though `warren migrate` or
 // `warren restore` moved the task's message during its countdown (Celery's delay before a task runs).
+//
+//cluster:long
 func TestCelery(t *testing.T) {
 	s := newStack(t)
 

@@ -24,6 +24,8 @@ func TestMigration(t *testing.T) {
 
 // TestMigrationFromRabbitMQ4 is like TestMigration, but also covers the messaging patterns (see
 // patterns_test.go) that RabbitMQ 3.10 does not support.
+//
+//cluster:long
 func TestMigrationFromRabbitMQ4(t *testing.T) {
 	testMigration(t, newStack(t), "4.3")
 }

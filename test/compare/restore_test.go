@@ -50,6 +50,8 @@ func TestBackups(t *testing.T) {
 }
 
 // TestRecover destroys two of three nodes with their data, and then recovers the stack.
+//
+//cluster:long
 func TestRecover(t *testing.T) {
 	s := newStack(t)
 	expected := s.runUndisturbed(t, s.broker)

@@ -22,6 +22,8 @@ import (
 // TestALoadBalancerKeepsTheClientsOfABusyCluster checks that HAProxy does not mark a node as down just
 // because the node has very many queues and is slow to report its metrics. HAProxy's health check must not
 // depend on either.
+//
+//cluster:long
 func TestALoadBalancerKeepsTheClientsOfABusyCluster(t *testing.T) {
 	const (
 		queues          = 20_000

@@ -38,6 +38,8 @@ func forEachSeries(t *testing.T, test func(*testing.T, string)) {
 
 // TestRollingRestarts changes settings under traffic, which replaces the containers of all nodes one at a
 // time.
+//
+//cluster:long
 func TestRollingRestarts(t *testing.T) { forEachSeries(t, testRollingRestarts) }
 
 func testRollingRestarts(t *testing.T, image string) {
@@ -85,6 +87,8 @@ func restartOneNode(t *testing.T, c *cluster.Cluster) (elapsed time.Duration) {
 
 // TestRollingRestartStopsAtAFailedNode checks that a rolling restart stops when the second node fails to
 // start, and that the next deployment resumes from there.
+//
+//cluster:long
 func TestRollingRestartStopsAtAFailedNode(t *testing.T) {
 	s := livestack.New(t, nil)
 	c := openHealthy(t, s.MustUp())
@@ -113,6 +117,8 @@ func TestRollingRestartStopsAtAFailedNode(t *testing.T) {
 }
 
 // TestReplace deletes a node's data under traffic, and checks that the node gets all of its replicas back.
+//
+//cluster:long
 func TestReplace(t *testing.T) { forEachSeries(t, testReplace) }
 
 func testReplace(t *testing.T, image string) {
@@ -142,6 +148,8 @@ func selfSignedCertificate(t *testing.T) string {
 // TestUpgrade switches a stack to another image under traffic. The stack starts with an image that leaves
 // the optional feature flags disabled, as they are after any upgrade. The reconcile job, which runs at the
 // end of a deployment, must enable them.
+//
+//cluster:long
 func TestUpgrade(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:image": imageWithoutFlags(t), "warren:series": "4.3", "warren:monitoring": true,
@@ -203,6 +211,8 @@ func disabledFlags(t *testing.T, c *cluster.Cluster) []string {
 }
 
 // TestScale scales a stack from three nodes to five and back. One of the nodes is dead when it is removed.
+//
+//cluster:long
 func TestScale(t *testing.T) { forEachSeries(t, testScale) }
 
 func testScale(t *testing.T, image string) {

@@ -41,6 +41,7 @@ func (s *sharedStack) changeHeartbeat() {
 	s.Configure(map[string]any{"warren:heartbeatSeconds": s.heartbeat})
 }
 
+//cluster:long
 func TestEdgeCasesOnThreeNodes(t *testing.T) {
 	stack := livestack.New(t, nil)
 	s := &sharedStack{Stack: stack, c: openHealthy(t, stack.MustUp()), heartbeat: 30}

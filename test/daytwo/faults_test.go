@@ -27,6 +27,8 @@ import (
 // balancer during a rolling restart, a scale-out, a scale-in, a certificate renewal and an upgrade. A
 // deployment may fail because of a fault, but the next deployment must complete it. The node that is added
 // and removed is never a target, because its fault could not be healed after the removal.
+//
+//cluster:long
 func TestFaultsDuringDeployments(t *testing.T) {
 	random := newRandom(t)
 	// The stack starts with an image that enables only the required feature flags. The last change below
@@ -54,6 +56,8 @@ func TestFaultsDuringDeployments(t *testing.T) {
 // TestFaultsDuringReplacements gives each node in turn a new volume, under the same kinds of faults as
 // TestFaultsDuringDeployments. A fault on another node then leaves only one running node with data. The new
 // node is also a target while it joins.
+//
+//cluster:long
 func TestFaultsDuringReplacements(t *testing.T) {
 	// maxAttempts is more than the number of deployments that one round of faults can make fail.
 	const maxAttempts = 10

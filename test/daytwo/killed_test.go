@@ -60,6 +60,8 @@ func killDeployments(
 
 // TestKilledRollingRestarts kills Pulumi at random times during rolling restarts. The next deployment must
 // resume the restart, and two nodes must never be down at the same time.
+//
+//cluster:long
 func TestKilledRollingRestarts(t *testing.T) {
 	random := newRandom(t)
 	s := livestack.New(t, nil)
@@ -92,6 +94,8 @@ func requireHeartbeat(t *testing.T, c *cluster.Cluster, heartbeat int) {
 }
 
 // TestKilledScaleIns kills Pulumi at random times during scale-ins. The next deployment must complete them.
+//
+//cluster:long
 func TestKilledScaleIns(t *testing.T) {
 	random := newRandom(t)
 	s := livestack.New(t, nil)
@@ -118,6 +122,8 @@ func TestKilledScaleIns(t *testing.T) {
 
 // TestKilledScaleInIsReverted kills Pulumi in the middle of a scale-in, and then adds the node again. A job
 // that the killed deployment left running must not go on to remove the node.
+//
+//cluster:long
 func TestKilledScaleInIsReverted(t *testing.T) {
 	random := newRandom(t)
 	s := livestack.New(t, map[string]any{"warren:nodes": 4})

@@ -28,6 +28,8 @@ const (
 
 // TestManyQueues performs a rolling restart of a cluster that has a thousand quorum queues with long names.
 // It then replaces the volume of a node, and checks that every queue gets its replica back.
+//
+//cluster:long
 func TestManyQueues(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:memoryLimit": "1GiB", "warren:monitoring": map[string]any{"queues": []string{".*-0001"}},

@@ -19,6 +19,7 @@ import (
 	"warren/verify/traffic"
 )
 
+//cluster:long
 func TestEdgeCasesOnFiveNodes(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:nodes": 5})
 	c := openHealthy(t, s.MustUp())

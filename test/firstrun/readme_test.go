@@ -144,6 +144,7 @@ func (u *user) logIn(r registry) {
 		r.proxyAddress, login))
 }
 
+//cluster:long
 func TestFirstRunOnThreeHosts(t *testing.T) {
 	lab, _ := newLab(t, "first3", hosts.Docker{Newest: true, ContainerdStore: true},
 		hosts.Docker{Newest: true, IPv6: true}, hosts.Docker{Newest: true, ContainerdStore: true, IPv6: true})

@@ -141,6 +141,8 @@ func publishConfirmedTo(ctx context.Context, url, queue, kind string) error {
 
 // TestAStackOnThreeHosts deploys a stack and checks that a second deployment changes nothing. It then
 // powers a host off and on again, replaces that host with a fourth host, and destroys the stack.
+//
+//cluster:long
 func TestAStackOnThreeHosts(t *testing.T) {
 	l, hosts := newLab(t, "three", 4)
 	spare := hosts[3]
@@ -219,6 +221,8 @@ func TestAStackOnThreeHosts(t *testing.T) {
 
 // TestAHostIsReplacedInTwoAttempts starts to replace a running host, kills the deployment, and deploys
 // again.
+//
+//cluster:long
 func TestAHostIsReplacedInTwoAttempts(t *testing.T) {
 	l, hosts := newLab(t, "attempts", 4)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts[:3], "warren:ports": nil})

@@ -18,6 +18,8 @@ import (
 
 // TestDestroyWithoutAHost destroys a stack while one of its hosts is powered off. It then cleans up that
 // host with the commands that `warren down` printed.
+//
+//cluster:long
 func TestDestroyWithoutAHost(t *testing.T) {
 	l, stackHosts := newLab(t, "destroy", 3)
 	s := livestack.New(t, map[string]any{"warren:hosts": stackHosts, "warren:ports": nil})

@@ -30,6 +30,8 @@ const stopGrace = 3 * time.Minute
 // The restarts must not rerun any job (a container that runs once during a deployment). Finally, the test
 // removes the job containers, as `docker container prune` would. The stack must stay healthy, and the next
 // deployment must succeed.
+//
+//cluster:long
 func TestEnginesRestart(t *testing.T) {
 	l, hosts := newLab(t, "engines", 3)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil})

@@ -45,6 +45,8 @@ const recoverySteps = 5
 // every host. It sends traffic over all paths (the ways to connect, such as through the virtual address or
 // directly to a node) and checks the result. Set WARREN_TEST_FAULTS to a comma-separated list of names to
 // run only those faults.
+//
+//cluster:long
 func TestFaultsOfHosts(t *testing.T) {
 	balancerKilled, err := fault.Find("load-balancer-killed")
 	require.NoError(t, err)

@@ -32,6 +32,8 @@ const responseTimeout = 5 * time.Second
 // TestHostsWithTLSOnly deploys a three-host stack that requires TLS, and renews its certificates. It then
 // allows plain-text connections, and forbids them again. Each of these two changes causes a rolling
 // restart.
+//
+//cluster:long
 func TestHostsWithTLSOnly(t *testing.T) {
 	_, hosts := newLab(t, "tls", 3)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil, "warren:tls": "required"})

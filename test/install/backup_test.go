@@ -407,6 +407,7 @@ func (s *backupFixture) destroyNodes(nodes ...int) {
 	}
 }
 
+//cluster:long
 func TestBackupsOnOneEngine(t *testing.T) {
 	s := newBackupFixture(t, 3)
 	s.declare(0, "stream", streamArguments)
@@ -530,6 +531,7 @@ func TestBackupsOnOneEngine(t *testing.T) {
 	})
 }
 
+//cluster:long
 func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 	s := newBackupFixture(t, 3)
 	s.step("a deleted queue", func() {
@@ -664,6 +666,7 @@ func (s *backupFixture) rabbitmqctl(args ...string) {
 	require.NoError(s.t, err)
 }
 
+//cluster:long
 func TestBackupsOfFiveNodes(t *testing.T) {
 	s := newBackupFixture(t, 5)
 	var queues []string
@@ -700,6 +703,7 @@ func TestBackupsOfFiveNodes(t *testing.T) {
 	s.fill(l, 0, "stream", 1)
 }
 
+//cluster:long
 func TestBackupsMoveToOtherHosts(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("a lab of hosts needs root")
@@ -746,6 +750,8 @@ func TestBackupsMoveToOtherHosts(t *testing.T) {
 
 // This benchmark compares the cost of a backup with a rolling restart and with tar. It only prints its
 // results. It needs an idle machine, zstd, and a Docker engine whose volumes are on this machine.
+//
+//cluster:manual
 func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 	if os.Getenv("WARREN_BENCH") == "" {
 		t.Skip("set WARREN_BENCH=1 to run this benchmark")

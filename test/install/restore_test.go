@@ -67,6 +67,7 @@ func (s *backupFixture) holdUnacknowledged(node int, queue string, count int) (r
 	return release
 }
 
+//cluster:long
 func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	const ttl = 150 * time.Second // The backup must be complete within this time.
 	s := newBackupFixture(t, 3)

@@ -3,15 +3,18 @@
 package livestack
 
 import (
+	"fmt"
 	"os"
 	"os/signal"
+	"runtime/pprof"
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 )
 
-// cleanups contains the functions that must run if the test process is interrupted, because Go does not run
-// t.Cleanup in that case.
+// cleanups contains the functions that must run if the test process is interrupted or times out, because Go
+// does not run t.Cleanup in those cases.
 var cleanups struct {
 	sync.Mutex
 	// next is the ID of the most recently registered function. all contains the registered functions by ID.
@@ -22,7 +25,7 @@ var cleanups struct {
 	interrupts chan os.Signal
 }
 
-// CleanUp calls remove when the test ends, even if it ends because of an interrupt.
+// CleanUp calls remove when the test ends, even if it ends because of an interrupt or a timeout.
 func CleanUp(t *testing.T, remove func()) {
 	cleanups.Lock()
 	defer cleanups.Unlock()
@@ -30,7 +33,7 @@ func CleanUp(t *testing.T, remove func()) {
 		cleanups.all = map[int]func(){}
 		cleanups.interrupts = make(chan os.Signal, 1)
 		signal.Notify(cleanups.interrupts, os.Interrupt, syscall.SIGTERM)
-		go cleanUpOnInterrupt(cleanups.interrupts)
+		go cleanUpOnAbort(cleanups.interrupts, shortlyBeforeTimeout(t))
 	}
 	cleanups.next++
 	id := cleanups.next
@@ -50,11 +53,33 @@ func CleanUp(t *testing.T, remove func()) {
 	})
 }
 
-// cleanUpOnInterrupt waits for an interrupt, runs all cleanups and exits the process. It returns if the
-// channel is closed first.
-func cleanUpOnInterrupt(interrupts <-chan os.Signal) {
-	if _, interrupted := <-interrupts; !interrupted {
-		return
+// cleanUpTime is the time that is reserved for the cleanups before `go test` would abort the process.
+const cleanUpTime = 2 * time.Minute
+
+// shortlyBeforeTimeout returns a channel that receives a value when only the time for the cleanups is left
+// until the timeout of `go test`. It returns nil if there is no timeout.
+func shortlyBeforeTimeout(t *testing.T) <-chan time.Time {
+	deadline, ok := t.Deadline()
+	if !ok {
+		return nil
+	}
+	remaining := time.Until(deadline)
+	return time.After(remaining - min(cleanUpTime, remaining/2))
+}
+
+// cleanUpOnAbort waits for an interrupt or the timeout, runs all cleanups and exits the process. It returns
+// if the interrupts channel is closed first.
+func cleanUpOnAbort(interrupts <-chan os.Signal, timeout <-chan time.Time) {
+	select {
+	case _, interrupted := <-interrupts:
+		if !interrupted {
+			return
+		}
+	case <-timeout:
+		// `go test` will not get to print the goroutines, which show what the test was waiting for.
+		const withFullStacks = 2
+		fmt.Fprintln(os.Stderr, "The test is about to time out. Its goroutines are:")
+		_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, withFullStacks)
 	}
 	cleanups.Lock() // Never unlock, so that no test can finish or register another cleanup.
 	killDescendants(os.Getpid())

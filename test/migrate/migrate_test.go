@@ -54,6 +54,7 @@ var (
 	quorumQueue     = rabbitmq.QueueName{VHost: "c", Name: "raft"}
 )
 
+//cluster:long
 func TestMigrations(t *testing.T) {
 	clusters := newPair(t)
 	for _, scenario := range []struct {

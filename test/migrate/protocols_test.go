@@ -64,6 +64,8 @@ func (l *ledger) count() (sent, missing int) {
 // TestProtocolsSurviveANode kills each node in turn while third-party clients work through the load
 // balancer. The settings do not list the MQTT, STOMP and stream plugins directly, but only plugins that
 // depend on them.
+//
+//cluster:long
 func TestProtocolsSurviveANode(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:plugins":      []string{"rabbitmq_web_mqtt", "rabbitmq_web_stomp", "rabbitmq_stream_management"},

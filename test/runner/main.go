@@ -1,11 +1,13 @@
 // Command runner runs the tests that need real clusters. It is started by tools/cluster-tests, which
-// documents its arguments.
+// documents the arguments. Each test declares its own tier, and whether it uses the shared stack; see
+// directivePrefix.
 package main
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -16,52 +18,9 @@ import (
 	"warren/test/livestack"
 )
 
-// standalonePackages lists the packages whose tests deploy their own clusters. All other packages share one
-// cluster.
-var standalonePackages = []string{
-	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/preflight",
-	"./internal/engine", "./lab/hosts", "./agent", "./operate/messages",
-	"./infra/deploy", "./operate/dashboard", "./test/daytwo",
-	"./test/alerts", "./test/hosts", "./test/tls", "./test/users", "./test/install", "./test/migrate",
-	"./test/compare", "./test/firstrun", "./test/unattended", "./internal/datadir",
-}
-
-// defaultPackages lists the packages that are tested when none are named.
-var defaultPackages = []string{
-	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/deploy",
-	"./lab/hosts", "./infra/preflight", "./test/install", "./test/compare", "./test/firstrun",
-	"./clients", "./test/clients", "./operate/cluster", "./operate/doctor", "./verify/scenario",
-	"./operate/messages", "./operate/movequeue",
-}
-
-// longPackages lists the packages that are tested with --long, which takes hours.
-var longPackages = []string{
-	"./topology/render", "./topology/monitoring", "./infra", "./agent", "./internal/engine",
-	"./test/hosts", "./test/daytwo", "./test/alerts", "./test/tls",
-	"./test/users", "./test/migrate", "./test/install", "./verify/fault", "./verify/scenario",
-	"./definitions/live", "./operate/doctor", "./operate/dashboard", "./test/compare", "./test/firstrun",
-	"./test/unattended", "./internal/datadir",
-}
-
-// longOnlyTests matches the tests that a run without package arguments skips, although they are in
-// defaultPackages. They run with --long, or when their package is named on the command line. Including them
-// would make the default run take more than an hour on a machine that is three times slower than average.
-const longOnlyTests = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNothing|" +
-	"TestAPreviewOfAStoppedNodeChangesNothing|TestEveryMutantIsCaught|" +
-	"TestClusterIsBrokenByACommand|TestAWrongPasswordIsReported|TestAMissingPermissionIsReported|" +
-	"TestQueuesOfAKilledRunAreDeleted|TestSeededBugsAreFoundAndShrunk|TestRoundsLoseNothing|" +
-	"TestFaultsAreDiagnosed|TestMishapsAreDiagnosedAndFixed|" +
-	"TestBackupsOnOneEngine|TestBackupsOfQueuesAndDeadLetters|TestBackupsOfFiveNodes|" +
-	"TestBackupsMoveToOtherHosts|TestBackupCostComparedWithRestartAndTar|TestARestoreAccountsForEveryMessage|" +
-	"TestFirstRunOnThreeHosts|TestRecover|TestMigrationFromRabbitMQ4|TestCelery|" +
-	"TestNodesRejectUnformattedWatermarks|TestSlowMachines|TestTrials|TestHostileCallersAndNames)$"
-
-// defaultTimeout is the time after which `go test` aborts a package and prints its goroutines. It is
-// several times the duration of the slowest package, but short enough for CI to still show the output.
-const defaultTimeout = "45m"
-
-// longTimeout replaces defaultTimeout with --long.
-const longTimeout = "5h"
+// packageTimeout is the time after which `go test` aborts a package. It is several times the duration of the
+// slowest package in the short tier, but short enough for CI to still show the output.
+const packageTimeout = "50m"
 
 func main() {
 	if err := run(os.Args[1:]); err != nil {
@@ -73,68 +32,101 @@ func main() {
 func run(args []string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
+	tests, err := findTests(ctx, ".")
+	if err != nil {
+		return err
+	}
 	if err := livestack.Prepare(ctx); err != nil {
 		return err
 	}
-
-	standalone, shared, flags := splitArgs(args)
-	var standaloneErr error
-	if len(standalone) > 0 {
-		printHeading("testing packages that deploy their own clusters: %s", strings.Join(standalone, " "))
-		standaloneErr = goTest(ctx, slices.Concat(standalone, flags))
+	if len(args) > 0 && args[0] == "--long" {
+		return runLongSuite(ctx, tests, args[1:])
 	}
-	if len(shared) == 0 || ctx.Err() != nil {
+	return runPackages(ctx, selectPackages(tests, args))
+}
+
+// packageRun describes a run of whole packages, whose results are not recorded.
+type packageRun struct {
+	// standalone lists the packages that deploy their own stacks, and shared lists those that use the shared
+	// stack.
+	standalone, shared []string
+	// flags are passed to `go test`.
+	flags []string
+}
+
+// selectPackages selects the packages that are named in args. If none are named, it selects the short tier.
+// All other arguments are flags for `go test`.
+func selectPackages(tests []clusterTest, args []string) packageRun {
+	var run packageRun
+	var packages []string
+	for _, arg := range args {
+		if strings.HasPrefix(arg, "./") {
+			packages = append(packages, strings.TrimSuffix(arg, "/"))
+		} else {
+			run.flags = append(run.flags, arg)
+		}
+	}
+
+	if len(packages) == 0 {
+		var otherTiers []string
+		for _, test := range tests {
+			if test.tier != tierShort {
+				otherTiers = append(otherTiers, test.name)
+			} else if !slices.Contains(packages, test.pkg()) {
+				packages = append(packages, test.pkg())
+			}
+		}
+		skip := "^(" + strings.Join(otherTiers, "|") + ")$"
+		run.flags = append([]string{"-short", "-skip", skip}, run.flags...)
+	}
+
+	for _, pkg := range packages {
+		if slices.ContainsFunc(tests, func(t clusterTest) bool { return t.pkg() == pkg && t.usesSharedStack }) {
+			run.shared = append(run.shared, pkg)
+		} else {
+			run.standalone = append(run.standalone, pkg)
+		}
+	}
+	return run
+}
+
+// runPackages runs the standalone packages, and then the packages that use the shared stack. A failure in
+// one package does not prevent the others from running.
+func runPackages(ctx context.Context, run packageRun) error {
+	var standaloneErr error
+	if len(run.standalone) > 0 {
+		printHeading("Tests that deploy their own clusters: %s", strings.Join(run.standalone, " "))
+		standaloneErr = goTest(ctx, os.Stdout, slices.Concat(run.standalone, run.flags))
+	}
+	if len(run.shared) == 0 || ctx.Err() != nil {
 		return standaloneErr
 	}
-	// Test the packages on the shared cluster even if a standalone package has failed, because finding their
-	// failures in a second run would take hours.
-	printHeading("testing packages on a shared cluster: %s", strings.Join(shared, " "))
+
+	printHeading("Tests that share one cluster: %s", strings.Join(run.shared, " "))
 	sharedErr := livestack.WithSharedStack(ctx, func(outputsFile string) error {
-		// Test one package at a time, because they all inject faults into the same cluster.
-		err := goTest(ctx, slices.Concat([]string{"-p", "1"}, shared, flags),
-			livestack.OutputsVariable+"="+outputsFile)
-		printHeading("removing the shared cluster")
+		// Run one package at a time, because they all inject faults into the same cluster.
+		args := slices.Concat([]string{"-p", "1"}, run.shared, run.flags)
+		err := goTest(ctx, os.Stdout, args, livestack.OutputsVariable+"="+outputsFile)
+		printHeading("Removing the shared cluster")
 		return err
 	})
 	return errors.Join(standaloneErr, sharedErr)
 }
 
-// splitArgs sorts the arguments into packages that deploy their own clusters, packages that share a
-// cluster, and flags for `go test`.
-func splitArgs(args []string) (standalone, shared, flags []string) {
-	isPackage := func(arg string) bool { return strings.HasPrefix(arg, "./") }
-	if len(args) > 0 && args[0] == "--long" {
-		args = slices.Concat(longPackages, []string{"-timeout", longTimeout}, args[1:])
-	} else if !slices.ContainsFunc(args, isPackage) {
-		args = slices.Concat(defaultPackages, []string{"-short", "-skip", longOnlyTests}, args)
-	}
-	for _, arg := range args {
-		switch {
-		case !isPackage(arg):
-			flags = append(flags, arg)
-		case slices.Contains(standalonePackages, arg):
-			standalone = append(standalone, arg)
-		default:
-			shared = append(shared, arg)
-		}
-	}
-	return standalone, shared, flags
-}
-
-// goTest runs `go test`. It forwards an interrupt, so that the tests can remove what they have created.
-func goTest(ctx context.Context, args []string, env ...string) error {
-	args = slices.Concat([]string{"test", "-tags", "cluster", "-count=1", "-timeout", defaultTimeout}, args)
+// goTest runs `go test` with additional environment variables. It forwards an interrupt, so that the tests
+// can remove what they have created.
+func goTest(ctx context.Context, output io.Writer, args []string, env ...string) error {
+	args = slices.Concat([]string{"test", "-tags", "cluster", "-count=1", "-timeout", packageTimeout}, args)
 	if i := slices.Index(args, "./clients"); i >= 0 {
 		args[i] = livestack.ModulePath + "/clients" // A package in another module needs its full import path.
 	}
 	command := exec.CommandContext(ctx, "go", args...)
-	// `go test` ignores an interrupt while tests are running, so send it to the whole process group, which
-	// includes the test binaries.
+	// `go test` ignores an interrupt while tests are running, so send the signal to its whole process group.
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	command.Cancel = func() error { return syscall.Kill(-command.Process.Pid, syscall.SIGINT) }
 	command.Env = append(os.Environ(), env...)
-	command.Stdout = os.Stdout
-	command.Stderr = os.Stderr
+	command.Stdout = output
+	command.Stderr = output
 	if err := command.Run(); err != nil {
 		return fmt.Errorf("go test: %w", err)
 	}

@@ -1,11 +1,8 @@
 package main
 
 import (
-	"io/fs"
 	"os"
-	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -13,26 +10,61 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestArguments(t *testing.T) {
-	standalone, shared,
-		flags := splitArgs([]string{"./infra", "./clients", "-run", "Producer", "./verify/fault"})
-	assert.Equal(t, []string{"./infra"}, standalone)
-	assert.Equal(t, []string{"./clients", "./verify/fault"}, shared)
-	assert.Equal(t, []string{"-run", "Producer"}, flags)
+var sampleTests = []clusterTest{
+	{name: "TestUp", file: "infra/up_test.go", tier: tierShort},
+	{name: "TestScale", file: "infra/up_test.go", tier: tierLong},
+	{name: "TestKill", file: "verify/fault/kill_test.go", tier: tierLong, usesSharedStack: true},
+	{name: "TestPublish", file: "clients/publish_test.go", tier: tierShort, usesSharedStack: true},
 }
 
-func TestFlagsWithoutPackagesRunTheDefaultPackages(t *testing.T) {
-	standalone, shared, flags := splitArgs([]string{"-v"})
-	assert.ElementsMatch(t, defaultPackages, append(standalone, shared...))
-	assert.Contains(t, standalone, "./infra/deploy")
-	assert.Contains(t, shared, "./clients")
-	assert.Equal(t, []string{"-short", "-skip", longOnlyTests, "-v"}, flags)
+func TestNamedPackagesRunInFull(t *testing.T) {
+	assert.Equal(t, packageRun{
+		standalone: []string{"./infra"},
+		shared:     []string{"./verify/fault"},
+		flags:      []string{"-run", "Producer"},
+	}, selectPackages(sampleTests, []string{"./infra", "-run", "Producer", "./verify/fault/"}))
 }
 
-func TestLongPackagesAreTestedInFull(t *testing.T) {
-	standalone, shared, flags := splitArgs([]string{"--long", "-v"})
-	assert.ElementsMatch(t, longPackages, append(standalone, shared...))
-	assert.Equal(t, []string{"-timeout", longTimeout, "-v"}, flags)
+func TestTheShortTierRunsIfNoPackageIsNamed(t *testing.T) {
+	assert.Equal(t, packageRun{
+		standalone: []string{"./infra"},
+		shared:     []string{"./clients"},
+		flags:      []string{"-short", "-skip", "^(TestScale|TestKill)$", "-v"},
+	}, selectPackages(sampleTests, []string{"-v"}))
+}
+
+func TestDirectivesAreParsed(t *testing.T) {
+	const source = "package p\n\nfunc TestMain(m *testing.M) {}\n\nfunc TestPlain(t *testing.T) {}\n\n" +
+		"// A comment.\n//\n//cluster:long\n//cluster:shared\nfunc TestDeclared(t *testing.T) {}\n"
+	plain := clusterTest{name: "TestPlain", file: "p/p_test.go", tier: tierShort}
+	declared := clusterTest{name: "TestDeclared", file: "p/p_test.go", tier: tierLong, usesSharedStack: true}
+
+	tests, err := parseTests("p/p_test.go", []byte("//go:build cluster\n\n"+source))
+	require.NoError(t, err)
+	assert.Equal(t, []clusterTest{plain, declared}, tests)
+
+	tests, err = parseTests("p/p_test.go", []byte(source))
+	require.NoError(t, err)
+	assert.Equal(t, []clusterTest{declared}, tests, "without the build tag, only a directive counts")
+
+	_, err = parseTests("p/p_test.go", []byte(strings.Replace(source, "long", "slow", 1)))
+	assert.ErrorContains(t, err, "TestDeclared has the unknown directive //cluster:slow")
+}
+
+// `go test -skip` matches names in all packages. If a test in another tier had the same name as a test in
+// the short tier, `make test` would silently skip both.
+func TestShortTestsDoNotShareANameWithOtherTiers(t *testing.T) {
+	tests, err := findTests(t.Context(), "../..")
+	require.NoError(t, err)
+	require.Greater(t, len(tests), 100, "the search must find the cluster tests")
+
+	for _, short := range tests {
+		for _, other := range tests {
+			if short.tier == tierShort && other.tier != tierShort {
+				assert.NotEqual(t, short.name, other.name, "rename %s or %s", short.id(), other.id())
+			}
+		}
+	}
 }
 
 // The Makefile must list every image that images/build can build. On a new machine, only the listed images
@@ -53,63 +85,4 @@ func TestTheLongTestsHaveEveryImage(t *testing.T) {
 			assert.Contains(t, makefileImages, name)
 		}
 	}
-}
-
-// Every test that the default run skips must exist, and must run with --long.
-func TestLongTestsAreRun(t *testing.T) {
-	skippedTestPattern := regexp.MustCompile(`(?m)^func (` + strings.Trim(longOnlyTests, "^$") + `)\(`)
-	var existing []string
-	for _, dir := range defaultPackages {
-		files, err := filepath.Glob(filepath.Join("../..", dir, "*_test.go"))
-		require.NoError(t, err)
-		for _, file := range files {
-			text, err := os.ReadFile(file)
-			require.NoError(t, err)
-			for _, match := range skippedTestPattern.FindAllStringSubmatch(string(text), -1) {
-				existing = append(existing, match[1])
-				assert.Contains(t, longPackages, dir, match[1])
-			}
-		}
-	}
-	// longOnlyTests is a list of names separated by "|", and each name must have been found.
-	assert.Len(t, existing, 1+strings.Count(longOnlyTests, "|"), "%v", existing)
-}
-
-// Every package with cluster tests must be listed, or its tests would never run.
-func TestEveryPackageWithClusterTestsIsRun(t *testing.T) {
-	const root = "../.."
-	clusterTestFiles := 0
-	require.NoError(t, filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		if entry.IsDir() && strings.HasPrefix(entry.Name(), ".") && path != root {
-			return fs.SkipDir
-		}
-		if !strings.HasSuffix(path, "_test.go") {
-			return nil
-		}
-
-		content, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		text := string(content)
-		if !strings.HasPrefix(text, "//go:build cluster\n") || !strings.Contains(text, "\nfunc Test") {
-			return nil
-		}
-		clusterTestFiles++
-
-		dir, err := filepath.Rel(root, filepath.Dir(path))
-		if err != nil {
-			return err
-		}
-		pkg := "./" + dir
-		if !slices.Contains(defaultPackages, pkg) && !slices.Contains(longPackages, pkg) {
-			t.Errorf("the tests of %s never run: add the package to defaultPackages or longPackages", pkg)
-		}
-		return nil
-	}))
-	// The lower bound only checks that the walk has found the test files.
-	assert.Greater(t, clusterTestFiles, 20)
 }

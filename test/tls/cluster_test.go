@@ -55,6 +55,8 @@ const (
 
 // TestOnlyTLS deploys a stack that requires TLS, checks it from the perspective of clients, and renews its
 // certificates.
+//
+//cluster:long
 func TestOnlyTLS(t *testing.T) {
 	clientCA := newClientCA(t)
 	s := livestack.New(t, map[string]any{

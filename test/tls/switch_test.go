@@ -24,6 +24,8 @@ import (
 // TestARunningStackMovesToTLS switches a stack from plain text to TLS and back while messages flow. Like
 // real clients, the test's clients switch over while warren:tls is "optional", the mode in which the stack
 // accepts both plain text and TLS. The MQTT, STOMP and stream ports must switch as well.
+//
+//cluster:long
 func TestARunningStackMovesToTLS(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:plugins": []string{"rabbitmq_mqtt", "rabbitmq_stomp", "rabbitmq_stream"},

@@ -18,6 +18,8 @@ import (
 // TestDataDirectory moves the data of a stack from Docker volumes to a disk, and then to another disk. It
 // then deletes the Docker volumes of two nodes, which must lose no data. Finally, it backs up, destroys and
 // restores the stack, and moves the data back to volumes.
+//
+//cluster:long
 func TestDataDirectory(t *testing.T) {
 	first := newDisk(t)
 	second := newDisk(t)

@@ -79,6 +79,8 @@ func (s site) awaitQuiet(t *testing.T) {
 
 // TestEveryHostLosesItsPower powers off each host in turn. The second host comes back with its disk mounted
 // late, and the third comes back without its disk.
+//
+//cluster:long
 func TestEveryHostLosesItsPower(t *testing.T) {
 	s := newSite(t, "power", topology.TLSRequired)
 	c := s.cluster
@@ -179,6 +181,8 @@ func (s site) requireDiskDiagnosis(t *testing.T, nodeIndex int) {
 }
 
 // TestMaintenanceOfEveryHost stops, reboots and starts each host in turn, as docs/day-two.md describes.
+//
+//cluster:long
 func TestMaintenanceOfEveryHost(t *testing.T) {
 	s := newSite(t, "patch", topology.TLSOff)
 	c := s.cluster

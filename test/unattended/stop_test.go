@@ -19,6 +19,8 @@ import (
 // TestTheWholeClusterStopsQuickly stops all nodes under traffic. It does so twenty times with `warren stop
 // --all`, and ten times as a machine shutdown would, with the nodes receiving their signals at slightly
 // different times.
+//
+//cluster:long
 func TestTheWholeClusterStopsQuickly(t *testing.T) {
 	s := livestack.New(t, nil)
 	c := livetest.Connect(t, s.MustUp())

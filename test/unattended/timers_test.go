@@ -29,6 +29,8 @@ import (
 
 // TestTimersAndAlerts runs the commands of the systemd units that `warren timers` writes, on a stack whose
 // certificates expire within minutes.
+//
+//cluster:long
 func TestTimersAndAlerts(t *testing.T) {
 	const lifetime = 3 * time.Minute
 	rules := filepath.Join(t.TempDir(), "rules.yml")
@@ -251,6 +253,8 @@ func createBacklogs(t *testing.T, c *cluster.Cluster) (end func()) {
 }
 
 // TestCertbotHook renews an operator-provided certificate in the way that a certbot deploy hook does.
+//
+//cluster:long
 func TestCertbotHook(t *testing.T) {
 	pair, err := certificate.NewAuthority("public", time.Now())
 	require.NoError(t, err)

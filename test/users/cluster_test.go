@@ -39,6 +39,8 @@ const (
 
 // TestAPasswordChangesWhileMessagesFlow changes the password of the application's user, which must not
 // close any connection or lose any message. It checks that no secret is exposed, and then removes the user.
+//
+//cluster:long
 func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	secrets := map[string]string{"the first password": "s3cret-one", "the second password": "s3cret-two"}
 	s := livestack.New(t, map[string]any{"warren:tls": "required"})

@@ -15,6 +15,7 @@ import (
 	"warren/topology/stackconfig"
 )
 
+//cluster:short
 func TestExternalPrometheusAcceptsTheScrapeFile(t *testing.T) {
 	tool, dir := promtool(t), t.TempDir()
 	require.NoError(t, os.Chmod(dir, 0o755))

@@ -48,6 +48,8 @@ var mutations = map[string]func(Rule) Rule{
 
 // A mutant is an alert rule with a deliberate mistake. Every mutant must make at least one scenario fail,
 // which shows that the scenarios would catch such a mistake.
+//
+//cluster:long
 func TestEveryMutantIsCaught(t *testing.T) {
 	rules := Rules(testStack(t))
 	// Run only the scenarios that concern the mutated alert: those in which it fires, or almost fires

@@ -28,6 +28,8 @@ func TestPanelsAreComplete(t *testing.T) {
 }
 
 // To check the syntax of the panels' expressions, this test passes them to promtool as rules.
+//
+//cluster:short
 func TestExpressionsParse(t *testing.T) {
 	runPromtool, dir := promtool(t), t.TempDir()
 	require.NoError(t, os.Chmod(dir, 0o755))
@@ -45,6 +47,8 @@ func TestExpressionsParse(t *testing.T) {
 }
 
 // The panels must count the clients of both load balancers, with and without TLS.
+//
+//cluster:short
 func TestPanelsCountAllClients(t *testing.T) {
 	runPromtool, dir := promtool(t), t.TempDir()
 	require.NoError(t, os.Chmod(dir, 0o755))

@@ -20,6 +20,7 @@ import (
 var testSecrets = topology.Secrets{AdminPassword: "admin's", StatsPassword: "stats' w:ö",
 	ErlangCookie: "COOKIE"}
 
+//cluster:short
 func TestPromtoolAcceptsTheConfiguration(t *testing.T) {
 	for name, config := range map[string]topology.Config{
 		"plain text": monitoredConfig, "TLS": {TLS: topology.TLSRequired, Monitoring: monitoredConfig.Monitoring},

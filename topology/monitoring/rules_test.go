@@ -120,6 +120,7 @@ func runScenarios(t *testing.T, rules []Rule, selected []scenario) (string, erro
 	return tool(dir, "test", "rules", "test.yml")
 }
 
+//cluster:short
 func TestAlertsFireWhenTheyShould(t *testing.T) {
 	output, err := runScenarios(t, Rules(testStack(t)), scenarios)
 	require.NoErrorf(t, err, "%s", output)

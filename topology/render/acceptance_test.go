@@ -140,6 +140,8 @@ func TestNodesApplyTheRenderedLimits(t *testing.T) {
 
 // This test shows why Warren does not render the memory high watermark in Go's default format for floats.
 // That format yields values such as "1" and "1e-05", with which a node does not start.
+//
+//cluster:long
 func TestNodesRejectUnformattedWatermarks(t *testing.T) {
 	docker := newDocker(t)
 	for series, image := range imageOfSeries {

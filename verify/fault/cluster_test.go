@@ -26,6 +26,9 @@ import (
 
 // Inject and Heal verify their own effect. In addition, this test checks that the cluster becomes unhealthy
 // during each fault and recovers afterwards.
+//
+//cluster:long
+//cluster:shared
 func TestEveryFaultTakesEffectAndIsHealed(t *testing.T) {
 	c := livetest.Open(t)
 	target := livetest.DeclareQuorumQueue(t, c)
@@ -65,6 +68,8 @@ func awaitProblem(ctx context.Context, c *cluster.Cluster) error {
 	})
 }
 
+//cluster:long
+//cluster:shared
 func TestFaultWithoutEffectIsAnError(t *testing.T) {
 	c := livetest.Open(t)
 	// Both helpers, from export_test.go, inject a fault that deliberately has no effect.
@@ -78,6 +83,9 @@ func TestFaultWithoutEffectIsAnError(t *testing.T) {
 }
 
 // This test injects faults of every kind and discards the injections, so that only HealAll can heal them.
+//
+//cluster:long
+//cluster:shared
 func TestHealAllHealsAbandonedFaults(t *testing.T) {
 	c := livetest.Open(t)
 	target := livetest.DeclareQuorumQueue(t, c)
@@ -105,6 +113,9 @@ func TestHealAllHealsAbandonedFaults(t *testing.T) {
 // This test leaves the nodes on faulty disks (FUSE file systems that inject disk faults), as a `warren
 // verify` process would if it were killed. It also removes the container that serves one of the disks, so
 // that one node cannot access any files. HealAll must unmount all the disks.
+//
+//cluster:long
+//cluster:shared
 func TestFaultyDisksAreUnmounted(t *testing.T) {
 	c := livetest.Open(t)
 	if err := fault.CanMountDisks(t.Context(), c); err != nil {
@@ -135,6 +146,9 @@ const injectVariable = "WARREN_TEST_INJECT"
 
 // TestInject is not a real test. TestKilledRunIsHealed runs it as a subprocess, which injects a fault and
 // waits to be killed.
+//
+//cluster:manual
+//cluster:shared
 func TestInject(t *testing.T) {
 	name, set := os.LookupEnv(injectVariable)
 	if !set {
@@ -150,6 +164,8 @@ func TestInject(t *testing.T) {
 	<-t.Context().Done()
 }
 
+//cluster:long
+//cluster:shared
 func TestKilledRunIsHealed(t *testing.T) {
 	if _, set := os.LookupEnv(injectVariable); set {
 		t.Skip("this is the process to be killed")

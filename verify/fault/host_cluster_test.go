@@ -50,6 +50,9 @@ func bareHosts(t *testing.T) (*hosts.Lab, *cluster.Cluster) {
 
 // This test partitions hosts and adds latency between them. Each fault verifies by itself that it takes
 // effect and that it is healed.
+//
+//cluster:long
+//cluster:shared
 func TestHostNetworkFaults(t *testing.T) {
 	_, c := bareHosts(t)
 	hosts := c.Outputs().Hosts
@@ -130,6 +133,9 @@ func awaitFakeNode(t *testing.T, h hosts.Host) {
 }
 
 // This test powers hosts off, unplugs them and restarts their engines, and heals each fault.
+//
+//cluster:long
+//cluster:shared
 func TestHostPowerFaults(t *testing.T) {
 	l, c := bareHosts(t)
 	require.NoError(t, l.Load(t.Context(), topology.DefaultHAProxyImage))

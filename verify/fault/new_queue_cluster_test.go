@@ -24,6 +24,9 @@ import (
 // This test kills all nodes at once, moments after a message was confirmed in each of several new queues.
 // RabbitMQ may lose the message in a very new queue (docs/storage.md explains why), but an older queue must
 // keep it.
+//
+//cluster:long
+//cluster:shared
 func TestQueuesThatWereJustDeclared(t *testing.T) {
 	const (
 		rounds       = 3

@@ -24,6 +24,9 @@ import (
 
 // This test runs every disk fault, or the faults in the comma-separated list WARREN_TEST_FAULTS. It needs
 // traffic, because these faults only take effect when a node uses its disk.
+//
+//cluster:long
+//cluster:shared
 func TestFaultyDisksUnderTraffic(t *testing.T) {
 	c := livetest.Open(t)
 	// The rig declares the test queue and generates the traffic for each scenario.

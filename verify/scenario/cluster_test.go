@@ -67,6 +67,7 @@ func runOnCluster(
 	return result, h
 }
 
+//cluster:shared
 func TestShortSelectionPasses(t *testing.T) {
 	c := livetest.Open(t)
 	faults, err := Select(fault.All(), []string{"leader-killed", "pair-cut", "all-nodes-killed", "memory-alarm"})
@@ -107,6 +108,9 @@ func TestShortSelectionPasses(t *testing.T) {
 }
 
 // Every workload must meet its guarantee when the leader of its queue is killed.
+//
+//cluster:long
+//cluster:shared
 func TestWorkloads(t *testing.T) {
 	c := livetest.Open(t)
 	faults, err := Select(fault.All(), []string{"leader-killed"})
@@ -135,6 +139,8 @@ func TestWorkloads(t *testing.T) {
 // This test injects a fault while each node is limited to a quarter of a CPU, so that clients time out on
 // calls that the broker answers later. WARREN_TEST_REPEAT sets the number of repetitions, which is 1 by
 // default.
+//
+//cluster:shared
 func TestStarvedClusterLosesNothing(t *testing.T) {
 	c := livetest.Open(t)
 	repeat, err := strconv.Atoi(cmp.Or(os.Getenv("WARREN_TEST_REPEAT"), "1"))
@@ -176,6 +182,8 @@ func messageStoreLostFault() fault.Fault {
 }
 
 // This test and the next one lose messages on purpose, to show that the checker detects the loss.
+//
+//cluster:shared
 func TestClassicQueueWhoseDiskIsLostLosesMessages(t *testing.T) {
 	c := livetest.Open(t)
 	rig := newClusterRig(c)
@@ -188,6 +196,7 @@ func TestClassicQueueWhoseDiskIsLostLosesMessages(t *testing.T) {
 	requireLost(t, result)
 }
 
+//cluster:shared
 func TestProducerWithoutConfirmsLosesMessages(t *testing.T) {
 	c := livetest.Open(t)
 	rig := newClusterRig(c)
@@ -217,6 +226,7 @@ func requireLost(t *testing.T, result report.Scenario) {
 	t.Logf("%s First lost message: %s", v.Violations[0].Text, v.Lost.IDs[0])
 }
 
+//cluster:shared
 func TestFaultWithoutEffectIsAnErrorOnTheCluster(t *testing.T) {
 	c := livetest.Open(t)
 	ineffective := fault.Fault{Name: "ineffective", Requires: func(*cluster.Cluster) error { return nil },
@@ -230,6 +240,8 @@ func TestFaultWithoutEffectIsAnErrorOnTheCluster(t *testing.T) {
 
 // An interrupted scenario heals its fault. That must also work if the interrupt arrives while the Docker
 // engine is stopping a node, because the engine goes on stopping the node after the request is canceled.
+//
+//cluster:shared
 func TestInterruptedScenarioLeavesAHealthyCluster(t *testing.T) {
 	c := livetest.Open(t)
 	// Each entry names a fault, and the phase of its scenario in which the interrupt arrives.

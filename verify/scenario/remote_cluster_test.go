@@ -20,6 +20,9 @@ import (
 
 // A cluster can be verified using only its addresses and a pair of shell commands that inject and heal a
 // fault. RemoteRig sets up the queues and the traffic for such a cluster.
+//
+//cluster:long
+//cluster:shared
 func TestClusterIsBrokenByACommand(t *testing.T) {
 	c := livetest.Open(t)
 	rig := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Rate: 50, Size: 256,
@@ -40,6 +43,9 @@ func TestClusterIsBrokenByACommand(t *testing.T) {
 }
 
 // A wrong password is reported immediately. Waiting for a healthy cluster would take minutes to report it.
+//
+//cluster:long
+//cluster:shared
 func TestAWrongPasswordIsReported(t *testing.T) {
 	out := livetest.Open(t).Outputs()
 	badURI := strings.Replace(out.AMQPURLs[0], out.Password, "not-the-password", 1)
@@ -48,6 +54,8 @@ func TestAWrongPasswordIsReported(t *testing.T) {
 	assert.NotContains(t, err.Error(), "not-the-password")
 }
 
+//cluster:long
+//cluster:shared
 func TestAMissingPermissionIsReported(t *testing.T) {
 	c := livetest.Open(t)
 	run := func(args ...string) {
@@ -68,6 +76,9 @@ func TestAMissingPermissionIsReported(t *testing.T) {
 
 // The queues of a killed run are deleted before the next run starts, even if that run has a different
 // workload.
+//
+//cluster:long
+//cluster:shared
 func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
 	c := livetest.Open(t)
 	deadLetters, err := traffic.FindWorkload("dead-letters")

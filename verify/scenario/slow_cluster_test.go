@@ -24,6 +24,9 @@ import (
 // to half a CPU and then to a quarter. It checks that the allowed outages scale with the measured speed,
 // and that a container that a fault has throttled gets its previous CPU quota back. WARREN_TEST_FAULTS
 // selects other faults, as a comma-separated list or "all". Running all of them takes hours.
+//
+//cluster:long
+//cluster:shared
 func TestSlowMachines(t *testing.T) {
 	c := livetest.Open(t)
 	faults := fault.Standard()

@@ -25,6 +25,9 @@ import (
 // overlapping faults. The plan must then be shrunk to the one fault that triggers the loss, which the suite
 // does by rerunning subsets of the plan. The plans are short and start with that fault, so that shrinking
 // needs few runs.
+//
+//cluster:long
+//cluster:shared
 func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 	c := livetest.Open(t)
 	victim, other := c.Nodes()[1], c.Nodes()[2]
@@ -87,6 +90,9 @@ func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 }
 
 // Two rounds with different workloads lose no messages, and the memory of every process is sampled in both.
+//
+//cluster:long
+//cluster:shared
 func TestRoundsLoseNothing(t *testing.T) {
 	c := livetest.Open(t)
 	var workloads []traffic.Workload

@@ -1,0 +1,162 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// fakeRepository is a git repository with the files of sampleTests, whose tests are simulated.
+type fakeRepository struct {
+	t    *testing.T
+	root string
+	// outcomes contains the outcomes of the tests that do not pass, by name.
+	outcomes map[string]outcome
+	// onRun, if set, is called while a test is running.
+	onRun func(clusterTest)
+}
+
+func newFakeRepository(t *testing.T) *fakeRepository {
+	r := &fakeRepository{t: t, root: t.TempDir()}
+	_, err := git(t.Context(), r.root, "init", "--quiet")
+	require.NoError(t, err)
+	for _, file := range []string{"infra/up.go", "docs/page.md", "test/helper.go"} {
+		r.write(file, "first version")
+	}
+	for _, test := range sampleTests {
+		r.write(test.file, "first version")
+	}
+	return r
+}
+
+func (r *fakeRepository) write(file, contents string) {
+	path := filepath.Join(r.root, file)
+	require.NoError(r.t, os.MkdirAll(filepath.Dir(path), 0o755))
+	require.NoError(r.t, os.WriteFile(path, []byte(contents), 0o644))
+}
+
+// runSuite runs the long suite with the given flags, and returns the names of the tests that it started.
+func (r *fakeRepository) runSuite(ctx context.Context, args ...string) ([]string, error) {
+	options, err := parseSuiteOptions(args)
+	require.NoError(r.t, err)
+	record, err := loadRecord(ctx, r.root, sampleTests)
+	require.NoError(r.t, err)
+
+	var mu sync.Mutex
+	var started []string
+	s := &suite{suiteOptions: options, tests: sampleTests, commit: "abc1234", record: record}
+	s.withSharedStack = func(_ context.Context, use func(string) error) error { return use("outputs.json") }
+	s.runTest = func(_ context.Context, test clusterTest, env []string) (outcome, error) {
+		assert.Equal(r.t, test.usesSharedStack, len(env) > 0, "%s must get the shared stack only if it asks for it",
+			test.name)
+		mu.Lock()
+		started = append(started, test.name)
+		mu.Unlock()
+		if r.onRun != nil {
+			r.onRun(test)
+		}
+		if outcome, ok := r.outcomes[test.name]; ok {
+			return outcome, nil
+		}
+		return passed, nil
+	}
+	err = s.run(ctx)
+	return started, err
+}
+
+func TestASecondRunContinuesWithTheTestsThatHaveNotPassed(t *testing.T) {
+	r := newFakeRepository(t)
+	r.outcomes = map[string]outcome{"TestUp": failed, "TestKill": skipped}
+	started, err := r.runSuite(t.Context())
+	assert.Len(t, started, 4, "a failure must not stop the other tests")
+	assert.ErrorContains(t, err, "infra/TestUp failed: see .warren/test-logs/infra/TestUp.log")
+	assert.ErrorContains(t, err, "verify/fault/TestKill skipped")
+
+	r.outcomes = nil
+	started, err = r.runSuite(t.Context())
+	require.NoError(t, err)
+	assert.Equal(t, []string{"TestUp", "TestKill"}, started)
+
+	page, err := os.ReadFile(filepath.Join(r.root, summaryPage))
+	require.NoError(t, err)
+	assert.Contains(t, string(page), "4 of 4 tests had passed")
+	assert.Contains(t, string(page), "| `infra/TestScale` | long | passed | 0s | abc1234 |")
+}
+
+func TestWhichChangesInvalidateAResult(t *testing.T) {
+	for file, want := range map[string][]string{
+		"docs/page.md":     nil,
+		"test/helper.go":   nil,
+		"infra/up_test.go": {"TestUp", "TestScale"},
+		"infra/up.go":      {"TestUp", "TestScale", "TestKill", "TestPublish"},
+		"infra/new.go":     {"TestUp", "TestScale", "TestKill", "TestPublish"},
+	} {
+		r := newFakeRepository(t)
+		_, err := r.runSuite(t.Context())
+		require.NoError(t, err)
+
+		r.write(file, "second version")
+		started, err := r.runSuite(t.Context())
+		require.NoError(t, err)
+		assert.ElementsMatch(t, want, started, "after a change to %s", file)
+	}
+}
+
+func TestTheBudgetLimitsWhichTestsStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFakeRepository(t)
+		r.onRun = func(clusterTest) { time.Sleep(time.Hour) }
+
+		// The two standalone tests run in the first hour. TestKill has no recorded duration yet, so it starts
+		// although only half an hour is left.
+		started, err := r.runSuite(t.Context(), "--budget", "90m")
+		assert.ElementsMatch(t, []string{"TestUp", "TestScale", "TestKill"}, started)
+		assert.ErrorContains(t, err, "1 test did not run")
+
+		// Now TestKill is known to take an hour. It does not fit, and its earlier pass must not count.
+		started, err = r.runSuite(t.Context(), "--budget", "30m", "--rerun", "--only", "TestKill")
+		assert.Empty(t, started)
+		assert.ErrorContains(t, err, "1 test did not run")
+	})
+}
+
+func TestShardsCoverEveryTestOnce(t *testing.T) {
+	r := newFakeRepository(t)
+	var all []string
+	for _, shard := range []string{"1/3", "2/3", "3/3"} {
+		started, err := r.runSuite(t.Context(), "--rerun", "--shard", shard)
+		require.NoError(t, err)
+		all = append(all, started...)
+	}
+	assert.ElementsMatch(t, []string{"TestUp", "TestScale", "TestKill", "TestPublish"}, all)
+
+	_, err := r.runSuite(t.Context(), "--only", "TestMisspelled")
+	assert.ErrorContains(t, err, "no test matches")
+}
+
+func TestAnInterruptedTestHasNoResult(t *testing.T) {
+	r := newFakeRepository(t)
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	r.onRun = func(clusterTest) { interrupt() }
+
+	_, err := r.runSuite(ctx)
+	assert.ErrorContains(t, err, "4 tests did not run")
+}
+
+func TestOnlyAnExplicitPassCounts(t *testing.T) {
+	test := clusterTest{name: "TestUp"}
+	const pass = "=== RUN   TestUp\n--- PASS: TestUp (1.00s)\nPASS\n"
+	assert.Equal(t, passed, outcomeOf(test, []byte(pass), nil))
+	assert.Equal(t, failed, outcomeOf(test, []byte(pass), errors.New("a goroutine leaked")))
+	assert.Equal(t, skipped, outcomeOf(test, []byte("=== RUN   TestUp\n--- SKIP: TestUp (0.00s)\nPASS\n"), nil))
+	assert.Equal(t, skipped, outcomeOf(test, []byte("testing: warning: no tests to run\nPASS\n"), nil))
+}

@@ -96,7 +96,8 @@ examples: ## vet and test the examples
 .PHONY: lint
 lint: ## run gofmt, vet and golangci-lint
 	@tools/install lint
-	@test -z "$$(gofmt -l $$(git ls-files '*.go') | tee /dev/stderr)" || { echo "gofmt: the files above are not formatted; run gofmt -w on them" >&2; exit 1; }
+	@files=$$(gofmt -l $$(git ls-files '*.go')); \
+		test -z "$$files" || { echo "These files are not formatted; run gofmt -w on them:" $$files >&2; exit 1; }
 	@go vet -tags cluster ./...
 	@go -C clients vet -tags cluster ./...
 	@go build -o .warren/tools/conventions ./tools/conventions

@@ -18,8 +18,8 @@ endif
 ifneq ($(filter-out $(VARIABLES),$(call given,command,$(.VARIABLES))),)
 $(error unknown variable $(filter-out $(VARIABLES),$(call given,command,$(.VARIABLES))). The supported variables are $(VARIABLES))
 endif
-INHERITED := $(call given,environment,STACK LOST YES UPGRADE)
-ifneq ($(and $(INHERITED),$(filter up down verify soak bench,$(MAKECMDGOALS))),)
+INHERITED := $(call given,environment,STACK LOST YES UPGRADE BUDGET SHARD RERUN)
+ifneq ($(and $(INHERITED),$(filter up down verify soak bench test-faults long-suite,$(MAKECMDGOALS))),)
 $(error $(INHERITED) is set in the environment. Unset it, or pass it on the make command line)
 endif
 
@@ -35,6 +35,8 @@ ALL_IMAGES := $(TEST_IMAGES) disktools:3 clocktools:1 keepalived:2.3 celery:5.5
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
+# Many tests measure time, so the goals must not run in parallel even with -j.
+.NOTPARALLEL:
 
 .PHONY: help
 help: ## show this list

@@ -122,10 +122,11 @@ func (f messageFields) toMessage(stored []byte) Message {
 	if f.Death.Time > 0 {
 		m.Death.Time = time.Unix(f.Death.Time, 0)
 	}
-	// RabbitMQ accepts a TTL of up to ten years. In milliseconds, that needs 39 bits. A larger value
-	// can only come from a forged header, and is ignored.
-	const ttlBits = 39
-	if ttl, err := strconv.ParseUint(string(f.Death.Expiration), 10, ttlBits); err == nil {
+	// RabbitMQ accepts a TTL of up to ten years. A larger value can only come from a forged header, and is
+	// ignored.
+	const maxTTLMilliseconds = 10 * 365 * 24 * 60 * 60 * 1000
+	ttl, err := strconv.ParseUint(string(f.Death.Expiration), 10, 64)
+	if err == nil && ttl <= maxTTLMilliseconds {
 		m.Death.TTL = durationFromMilliseconds(new(int64(ttl)))
 	}
 	return m

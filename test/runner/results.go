@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"warren/internal/english"
 )
 
 // Both files are committed, so that a run can be resumed on another machine. The paths are relative to the
@@ -32,6 +34,8 @@ const (
 // result describes the most recent run of one test in the long suite.
 type result struct {
 	Outcome outcome `json:"outcome"`
+	// SkippedSubtests lists the subtests that did not run, such as faults that the stack does not support.
+	SkippedSubtests []string `json:"skippedSubtests,omitempty"`
 	// Seconds is the duration of the run, including the time to link the test.
 	Seconds int `json:"seconds"`
 	// Commit is the commit that was checked out. It ends in "-dirty" if there were uncommitted changes.
@@ -177,6 +181,9 @@ func (r *record) summary(tests []clusterTest) string {
 		status := string(last.Outcome)
 		if !r.isCurrent(test) {
 			status += ", outdated"
+		}
+		if n := len(last.SkippedSubtests); n > 0 {
+			status += fmt.Sprintf(" (%s skipped)", english.Plural(n, "subtest"))
 		}
 		if r.hasPassed(test) {
 			passedCount++

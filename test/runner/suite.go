@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"warren/internal/english"
@@ -82,7 +83,7 @@ type suite struct {
 	report progress.Func
 	// runTest runs one test with additional environment variables. withSharedStack deploys the shared stack
 	// for the duration of a function. Unit tests replace both.
-	runTest         func(ctx context.Context, test clusterTest, env []string) (outcome, error)
+	runTest         func(ctx context.Context, test clusterTest, env []string) (result, error)
 	withSharedStack func(ctx context.Context, use func(outputsFile string) error) error
 
 	started time.Time
@@ -98,6 +99,17 @@ func runLongSuite(ctx context.Context, tests []clusterTest, args []string) error
 		return err
 	}
 	tests = slices.DeleteFunc(slices.Clone(tests), func(t clusterTest) bool { return t.tier == tierManual })
+
+	// Two runs in one repository would overwrite each other's results.
+	lock, err := os.Open(filepath.Dir(resultsFile))
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+		return fmt.Errorf("the long suite is already running in this repository: %w", err)
+	}
+
 	record, err := loadRecord(ctx, ".", tests)
 	if err != nil {
 		return err
@@ -210,22 +222,30 @@ func (s *suite) runTests(ctx context.Context, tests []clusterTest, workers int, 
 func (s *suite) runAndRecord(ctx context.Context, test clusterTest, env []string) error {
 	s.report.Printf("started  %s", test.id())
 	start := time.Now()
-	outcome, err := s.runTest(ctx, test, env)
+	result, err := s.runTest(ctx, test, env)
 	if err != nil {
 		return fmt.Errorf("running %s: %w", test.id(), err)
 	}
 	if ctx.Err() != nil {
 		return context.Cause(ctx) // An interrupted test has no result.
 	}
-	duration := time.Since(start).Round(time.Second)
-	s.report.Printf("%-8s %s after %s", outcome, test.id(), duration)
+	result.Seconds = int(time.Since(start).Seconds())
+	result.Commit = s.commit
+	result.Fingerprint = s.record.fingerprints[test.id()]
+
+	// Each test compiles the working tree, so its result is only valid if that has not been edited.
+	now, err := fingerprints(ctx, s.record.root, []clusterTest{test})
+	if err != nil {
+		return err
+	}
+	if now[test.id()] != result.Fingerprint {
+		return fmt.Errorf("the result of %s is not recorded, because the code changed during the run", test.id())
+	}
+	s.report.Printf("%-8s %s after %s", result.Outcome, test.id(), result.duration())
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.record.results[test.id()] = result{
-		Outcome: outcome, Seconds: int(duration.Seconds()), Commit: s.commit,
-		Fingerprint: s.record.fingerprints[test.id()],
-	}
+	s.record.results[test.id()] = result
 	return s.record.save(s.tests)
 }
 
@@ -245,7 +265,8 @@ func (s *suite) checkAllPassed(tests []clusterTest) error {
 		}
 	}
 	if notRun > 0 {
-		problems = append(problems, english.Plural(notRun, "test")+" did not run: run the command again")
+		problems = append(problems,
+			english.Plural(notRun, "test")+" did not run: run the suite again, without --rerun")
 	}
 	if len(problems) > 0 {
 		return errors.New("not all tests have passed:\n  " + strings.Join(problems, "\n  "))
@@ -257,13 +278,13 @@ func (s *suite) checkAllPassed(tests []clusterTest) error {
 func logFile(test clusterTest) string { return filepath.Join(logDirectory, test.id()+".log") }
 
 // runAndLog runs one test with `go test`, and writes its output to the test's log file.
-func runAndLog(ctx context.Context, test clusterTest, env []string) (outcome, error) {
+func runAndLog(ctx context.Context, test clusterTest, env []string) (result, error) {
 	if err := os.MkdirAll(filepath.Dir(logFile(test)), 0o755); err != nil {
-		return "", err
+		return result{}, err
 	}
 	log, err := os.Create(logFile(test))
 	if err != nil {
-		return "", err
+		return result{}, err
 	}
 	defer log.Close()
 
@@ -274,9 +295,22 @@ func runAndLog(ctx context.Context, test clusterTest, env []string) (outcome, er
 
 	output, err := os.ReadFile(logFile(test))
 	if err != nil {
-		return "", err
+		return result{}, err
 	}
-	return outcomeOf(test, output, testErr), nil
+	return result{Outcome: outcomeOf(test, output, testErr), SkippedSubtests: skippedSubtests(output)}, nil
+}
+
+// skippedSubtest matches the line with which `go test -v` reports a skipped subtest, and captures its name.
+var skippedSubtest = regexp.MustCompile(`(?m)^ +--- SKIP: \w+/(\S+) `)
+
+// skippedSubtests returns the names of the skipped subtests in the output of `go test -v`. Go reports a
+// test as passed even if all of its subtests were skipped.
+func skippedSubtests(output []byte) []string {
+	var names []string
+	for _, match := range skippedSubtest.FindAllSubmatch(output, -1) {
+		names = append(names, string(match[1]))
+	}
+	return names
 }
 
 // outcomeOf determines the outcome of a test from the output and the error of `go test -v`. The exit status

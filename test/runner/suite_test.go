@@ -28,7 +28,7 @@ func newFakeRepository(t *testing.T) *fakeRepository {
 	r := &fakeRepository{t: t, root: t.TempDir()}
 	_, err := git(t.Context(), r.root, "init", "--quiet")
 	require.NoError(t, err)
-	for _, file := range []string{"infra/up.go", "docs/page.md", "test/helper.go"} {
+	for _, file := range []string{"infra/up.go", "docs/diagram.png", "test/helper.go"} {
 		r.write(file, "first version")
 	}
 	for _, test := range sampleTests {
@@ -54,7 +54,7 @@ func (r *fakeRepository) runSuite(ctx context.Context, args ...string) ([]string
 	var started []string
 	s := &suite{suiteOptions: options, tests: sampleTests, commit: "abc1234", record: record}
 	s.withSharedStack = func(_ context.Context, use func(string) error) error { return use("outputs.json") }
-	s.runTest = func(_ context.Context, test clusterTest, env []string) (outcome, error) {
+	s.runTest = func(_ context.Context, test clusterTest, env []string) (result, error) {
 		assert.Equal(r.t, test.usesSharedStack, len(env) > 0, "%s must get the shared stack only if it asks for it",
 			test.name)
 		mu.Lock()
@@ -64,9 +64,9 @@ func (r *fakeRepository) runSuite(ctx context.Context, args ...string) ([]string
 			r.onRun(test)
 		}
 		if outcome, ok := r.outcomes[test.name]; ok {
-			return outcome, nil
+			return result{Outcome: outcome}, nil
 		}
-		return passed, nil
+		return result{Outcome: passed}, nil
 	}
 	err = s.run(ctx)
 	return started, err
@@ -93,7 +93,7 @@ func TestASecondRunContinuesWithTheTestsThatHaveNotPassed(t *testing.T) {
 
 func TestWhichChangesInvalidateAResult(t *testing.T) {
 	for file, want := range map[string][]string{
-		"docs/page.md":     nil,
+		"docs/diagram.png": nil,
 		"test/helper.go":   nil,
 		"infra/up_test.go": {"TestUp", "TestScale"},
 		"infra/up.go":      {"TestUp", "TestScale", "TestKill", "TestPublish"},
@@ -150,6 +150,21 @@ func TestAnInterruptedTestHasNoResult(t *testing.T) {
 
 	_, err := r.runSuite(ctx)
 	assert.ErrorContains(t, err, "4 tests did not run")
+}
+
+func TestAResultIsDiscardedIfTheCodeChangesDuringTheRun(t *testing.T) {
+	r := newFakeRepository(t)
+	r.onRun = func(clusterTest) { r.write("infra/up.go", "second version") }
+
+	_, err := r.runSuite(t.Context(), "--only", "TestUp")
+	assert.ErrorContains(t, err, "the code changed during the run")
+	assert.ErrorContains(t, err, "1 test did not run")
+}
+
+func TestSkippedSubtestsAreFound(t *testing.T) {
+	const output = "--- PASS: TestKill (1.00s)\n    --- SKIP: TestKill/ram-node (0.00s)\n" +
+		"    --- PASS: TestKill/leader (1.00s)\n"
+	assert.Equal(t, []string{"ram-node"}, skippedSubtests([]byte(output)))
 }
 
 func TestOnlyAnExplicitPassCounts(t *testing.T) {

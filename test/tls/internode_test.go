@@ -26,13 +26,13 @@ import (
 	"warren/verify/traffic"
 )
 
-// TestInterNodeTLS deploys a stack whose nodes communicate over TLS. It checks that the nodes reject peers
+// TestTLSBetweenNodes deploys a stack whose nodes communicate over TLS. It checks that the nodes reject peers
 // without a certificate from the stack's CA, and that the CLI tools work. No message may be lost while
 // certificates are renewed, a leader is killed, and the nodes are restarted. Finally it switches the stack
 // to plain text, which requires stopping all nodes, because a rolling restart cannot make that change.
 //
 //cluster:long
-func TestInterNodeTLS(t *testing.T) {
+func TestTLSBetweenNodes(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:tls": "required", "warren:tlsInterNode": true})
 	out := s.MustUp().AsAdministrator()
 	c := livetest.Connect(t, out)

@@ -110,7 +110,7 @@ func TestAgentRunsACluster(t *testing.T) {
 			cluster.Docker("kill", cluster.Container("rabbit3"))
 			stream := rabbitmq.QueueName{VHost: "/", Name: "s"}
 			cluster.Await("the replica to be removed", func(ctx context.Context) error {
-				// The last argument, false, removes the replica instead of adding it.
+				// With add set to false, ChangeReplica removes the replica.
 				return cluster.Rabbit.ChangeReplica(ctx, seedNode, stream, deadNode, false)
 			})
 			cluster.Await("two replicas", func(ctx context.Context) error {

@@ -176,7 +176,7 @@ func (c *connector) dialNode(ctx context.Context, node string) (*transport.Conn,
 	}()
 	endpoints := c.endpointOrder(node)
 	for _, e := range endpoints {
-		// The last argument is the hedge delay. Zero means that no second, parallel dial is started.
+		// A hedgeDelay of zero means that no second, parallel dial is started.
 		conn, _, _, err := c.dial(ctx, e, c.cfg.connectTimeout, 0)
 		if ctx.Err() != nil {
 			if conn != nil {

@@ -271,8 +271,8 @@ func (client prometheusClient) getData(path string, data any) {
 		wait.Within(client.t.Context(), time.Minute, time.Second, "a response from Prometheus",
 			func(ctx context.Context) error {
 				var status int
-				status,
-					body = httpGet(ctx, client.url+"/api/v1/"+path, client.outputs.Username, client.outputs.StatsPassword)
+				status, body =
+					httpGet(ctx, client.url+"/api/v1/"+path, client.outputs.Username, client.outputs.StatsPassword)
 				// Status 0 means that there was no response, which can happen on a busy machine.
 				if status == 0 {
 					return errors.New("no response")

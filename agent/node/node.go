@@ -189,8 +189,8 @@ func (a *Agent) start(ctx context.Context, stop <-chan struct{}) error {
 	}
 	desired := a.desired
 	desired.Scope = plan.ScopeStart
-	decision,
-		err := a.loop(func() plan.Desired { return desired }).Run(ctx, plan.StartNode, plan.BootstrapCluster)
+	decision, err :=
+		a.loop(func() plan.Desired { return desired }).Run(ctx, plan.StartNode, plan.BootstrapCluster)
 	if err != nil {
 		return nil // The agent was stopped before RabbitMQ started.
 	}

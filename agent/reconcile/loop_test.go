@@ -113,7 +113,7 @@ func (cluster *fakeCluster) loop(d plan.Desired) *reconcile.Loop {
 	}, Log: slog.New(slog.DiscardHandler)}
 }
 
-// The last argument of Run is a final verb. The loop returns once an action with that verb has succeeded.
+// Run returns once an action with one of its finalVerbs has succeeded.
 func TestActionsRunInOrderUntilFinalVerb(t *testing.T) {
 	cluster := servingCluster()
 	_, err := cluster.loop(plan.Desired{Scope: plan.ScopeStop, Self: r1}).Run(t.Context(), plan.StopNode)

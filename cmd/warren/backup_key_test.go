@@ -16,7 +16,7 @@ import (
 func TestAStackKeepsItsBackupKey(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("HOME", t.TempDir())
-	// The second argument of backupKey is the key that the stack already has, and the third is the path of the
+	// In backupKey, current is the key that the stack already has, and archive is the path of the
 	// archive. The stack's first backup creates its key, in the file "first".
 	stackKey, err := (&archiveFlags{keyPath: "first"}).backupKey(io.Discard, nil, "archive")
 	require.NoError(t, err)

@@ -133,8 +133,8 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	collector := metrics.NewCollector()
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector)
-	stopServing,
-		err := serveInBackground(ctx, p.metricsAddress, promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	stopServing, err :=
+		serveInBackground(ctx, p.metricsAddress, promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	if err != nil {
 		return fmt.Errorf("--metrics: %w", err)
 	}

@@ -36,8 +36,8 @@ func TestTutorialMessage(t *testing.T) {
 func TestEndpointFlags(t *testing.T) {
 	outputsFile := t.TempDir() + "/none.json"
 	opts := &options{outputsFile: outputsFile}
-	urls, resolved,
-		err := (&endpointFlags{urls: []string{"amqp://a", "amqp://b"}}).resolve(context.Background(), opts)
+	urls, resolved, err :=
+		(&endpointFlags{urls: []string{"amqp://a", "amqp://b"}}).resolve(context.Background(), opts)
 	require.NoError(t, err)
 	require.Equal(t, []string{"amqp://a", "amqp://b"}, urls)
 	require.Nil(t, resolved, "--url must not read the stack outputs")

@@ -197,7 +197,7 @@ func TestStatusOfManyQueuesIsReadable(t *testing.T) {
 	assert.NotContains(t, text, "quorum-0001")
 
 	out.Reset()
-	// The argument true asks for every queue and every problem.
+	// Setting all to true asks for every queue and every problem.
 	require.NoError(t, printStatus(&out, statusWithManyQueues(), true))
 	assert.Contains(t, out.String(), "quorum-0001")
 	assert.NotContains(t, out.String(), "of this kind")

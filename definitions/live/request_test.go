@@ -58,7 +58,7 @@ func TestEveryKindHasItsRequest(t *testing.T) {
 		items := parse(t, test.file).OfKind(test.kind)
 		require.Len(t, items, 1, test.file)
 		var paths []string
-		// The last two arguments are the password hash and its algorithm, which matter only for users.
+		// hash and algorithm are empty, because they describe a password and matter only for users.
 		for _, r := range declareRequests(items[0], &definitions.Application{}, "hash", "") {
 			paths = append(paths, r.method+" "+r.path)
 			assert.NotNil(t, r.body)
@@ -103,7 +103,7 @@ func TestClassicQueueGetsOverflowSettingBeforeLimit(t *testing.T) {
 		return parse(t, `policies: [{name: p, pattern: '.*', definition: `+policyDefinition+`}]`).Items[0]
 	}
 	withLimitAndOverflow := policy("{max-length: 9, overflow: reject-publish, message-ttl: 1}")
-	// The second argument is the existing policy, and the third says whether there are classic queues.
+	// existing is the current policy, and hasClassic says whether there are classic queues.
 	requests := policyRequests(withLimitAndOverflow, definitions.Item{}, true)
 	assert.Len(t, requests, 2)
 	assert.Equal(t, map[string]any{"overflow": "reject-publish", "message-ttl": int64(1)},

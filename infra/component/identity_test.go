@@ -86,7 +86,7 @@ func TestTheSecretsOfANewStackAreRandom(t *testing.T) {
 
 func TestChangingTheCookieIsRefused(t *testing.T) {
 	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
-	// The last argument marks the setting as encrypted.
+	// The setting is also listed as encrypted.
 	err := deployWith(t, r, deployedEngine(), map[string]string{"erlangCookie": "NEW"},
 		"erlangCookie")
 	require.ErrorContains(t, err, "cookie")

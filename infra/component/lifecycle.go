@@ -84,8 +84,8 @@ type goal struct {
 	// wait fails if that container keeps crashing.
 	subject string
 	// needsRerun reports whether the job's container must be started again. A job normally runs because Pulumi
-	// replaces its container, but `pulumi up --target` can replace a node without replacing its job. rerun may
-	// be nil.
+	// replaces its container, but `pulumi up --target` can replace a node without replacing its job.
+	// needsRerun may be nil.
 	needsRerun func() bool
 }
 

@@ -86,7 +86,8 @@ func newMonitoring(
 	if err != nil {
 		return nil, err
 	}
-	// OwnRuleFile contains Warren's alert rules. The operator's rule files are added below, at OwnRulesPath.
+	// OwnRuleFile contains Warren's alert rules. The operator's rule files are added below, at
+	// OperatorRulesPath.
 	prometheusFiles := append(slices.Concat(webFiles(topology.PrometheusHost), authorityFile(h)),
 		publicFile(monitoring.PrometheusPath, monitoring.PrometheusConf(stack)),
 		publicFile(monitoring.RulesPath, monitoring.OwnRuleFile(stack)),

@@ -80,7 +80,7 @@ func (s *LiveState) SettingsHaveRun(cluster *topology.Cluster, host, id string) 
 // generation returns the current generation of a container, or the next one if increment is true. A missing
 // container may still be in Pulumi's state, so it gets this deployment's renewal token, a value that the
 // state cannot contain. If the container must not be recreated in that way, as in a first deployment (see
-// renewal), it gets generation 1.
+// renewalTokenFor), it gets generation 1.
 func (s *LiveState) generation(key ObjectKey, increment bool) string {
 	c := s.Containers[key]
 	if c.ID == "" {

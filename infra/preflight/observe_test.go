@@ -134,8 +134,8 @@ func TestTheAgentsViewOverridesTheHealthCheck(t *testing.T) {
 // A node that has not been created yet is not running in any agent's view, so querying more agents would
 // not help. Unnecessary queries are expensive, because each starts a process that contacts all nodes.
 func TestNewNodesCauseNoExtraQueries(t *testing.T) {
-	fiveNodeCluster,
-		err := stackconfig.New(enginetest.Stack, topology.Config{Nodes: topology.NodesConfig{Count: 5}})
+	fiveNodeCluster, err :=
+		stackconfig.New(enginetest.Stack, topology.Config{Nodes: topology.NodesConfig{Count: 5}})
 	require.NoError(t, err)
 	view := plan.State{Nodes: []plan.Node{
 		{Name: "rabbit@rabbit1", State: plan.Serving}, {Name: "rabbit@rabbit2", State: plan.Serving},

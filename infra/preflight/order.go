@@ -47,7 +47,7 @@ func (s *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
 	return order, nil
 }
 
-// plan returns the planner's decision for a deployment. changes lists the nodes that the deployment is
+// plan returns the planner's decision for a deployment. replacedNodes lists the nodes that the deployment is
 // known to replace. It returns an error if the planner refuses the deployment.
 func (s *LiveState) plan(cluster *topology.Cluster, replacedNodes ...plan.NodeName) (plan.Decision, error) {
 	observed := s.Observed

@@ -57,7 +57,7 @@ func TestResourcesOfAnotherStateAreRefused(t *testing.T) {
 }
 
 func TestANetworkOfAnotherStateIsRefused(t *testing.T) {
-	// The network has the owner 4567. The last argument of Desired below is the owner of the deployment.
+	// The network has the owner 4567. The owner passed to Desired below is that of the deployment.
 	docker := &enginetest.Fake{Networks: []network.Network{{
 		Name: "warren-test", Labels: map[string]string{topology.LabelStack: "test", topology.LabelOwner: "4567"},
 	}}}

@@ -22,7 +22,7 @@ func TestDecide(t *testing.T) {
 	unmarked := contents{}
 	currentData := contents{owner: owner, token: "T"}
 	outdatedData := contents{owner: owner, token: "OLD"}
-	// These are records of where the data is: in directory a, or in a with an unfinished move to b.
+	// These are records of where the data is: in dirA, or in dirA with an unfinished move to dirB.
 	inA := topology.DataLocation{Directory: dirA, Token: "T"}
 	movingToB := topology.DataLocation{Directory: dirA, Token: "T", Leftover: new(dirB)}
 	for name, test := range map[string]struct {

@@ -257,8 +257,8 @@ func (h Host) delete(ctx context.Context, parent, name, tokenInUse string) ([]st
 	if h.Owner == "" {
 		return nil, errors.New("the owner of the directories is not known")
 	}
-	output,
-		err := h.run(ctx, []mount.Mount{bindMount(parent, "/parent")}, deleteScript, name, h.Owner, tokenInUse)
+	output, err :=
+		h.run(ctx, []mount.Mount{bindMount(parent, "/parent")}, deleteScript, name, h.Owner, tokenInUse)
 	if errors.Is(err, errNoParent) {
 		return nil, nil
 	}

@@ -67,7 +67,7 @@ func Backup(s State) BackupPlan {
 	return b
 }
 
-// bestSource returns the serving node to copy next. The argument maps each queue that is not covered yet to
+// bestSource returns the serving node to copy next. uncovered maps each queue that is not covered yet to
 // the nodes with a replica of it. A node with the only replica of a queue has to be copied in any case, so
 // it is preferred. Otherwise the result is the first node that covers the most queues.
 func (s *State) bestSource(uncovered map[QueueID][]NodeName) (best NodeName) {

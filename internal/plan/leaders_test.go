@@ -10,8 +10,8 @@ import (
 	"warren/internal/plan"
 )
 
-// queuesLedBy returns one quorum queue for each argument. The argument is the number of the node that leads
-// the queue. Every queue has replicas on the nodes 1, 2 and 3.
+// queuesLedBy returns one quorum queue for each element of leaders, which is the number of the node that
+// leads the queue. Every queue has replicas on the nodes 1, 2 and 3.
 func queuesLedBy(leaders ...int) []plan.Queue {
 	var queues []plan.Queue
 	for i, leader := range leaders {

@@ -52,8 +52,8 @@ func newMultiHostClient(
 	}
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
-	nodeCertificate,
-		err := authority.Issue(certificate.Subject{Name: "rabbit2", AltNames: names}, "", time.Now())
+	nodeCertificate, err :=
+		authority.Issue(certificate.Subject{Name: "rabbit2", AltNames: names}, "", time.Now())
 	require.NoError(t, err)
 	pair, err := tls.X509KeyPair([]byte(nodeCertificate.Chain), []byte(nodeCertificate.Key))
 	require.NoError(t, err)

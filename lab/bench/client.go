@@ -63,7 +63,7 @@ func (c client) name() string {
 // queue returns the name of the client's queue in a scenario.
 func (c client) queue(scenario string) string { return scenario + "-" + c.name() }
 
-// path returns the name under which the history records one of the client's paths. The argument is
+// path returns the name under which the history records one of the client's paths. The path parameter is
 // history.LoadBalancer or history.AnyNode.
 func (c client) path(path string) string { return c.name() + ": " + path }
 

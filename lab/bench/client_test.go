@@ -67,7 +67,7 @@ func TestPeerOutputIsRecorded(t *testing.T) {
 	assert.Len(t, h.Deliveries, 1)
 }
 
-// A placement selects the node that a client connects to first. The second argument of order is the index
+// A placement selects the node that a client connects to first. In order, the leader parameter is the index
 // of the node that leads the queue.
 func TestPlacementSelectsFirstEndpoint(t *testing.T) {
 	nodes := []string{"a", "b", "c"}

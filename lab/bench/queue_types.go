@@ -26,7 +26,7 @@ var (
 // queueTypes measures the speed and safety of each queue type, so that the results can be compared with the
 // ratings in the original tutorial (see docs/tutorial.md). Mirrored queues require RabbitMQ 3.
 func queueTypes() Comparison {
-	// The second arguments are the tutorial's ratings, which are shown with the results.
+	// Each type's tutorialRating is shown with the results.
 	quorum := newQueueType(topology.QuorumQueue, "good speed, very safe, recommended")
 	stream := newQueueType(topology.StreamQueue, "not covered")
 	classic := newQueueType(topology.ClassicQueue, "fast, hardly safe, not recommended")

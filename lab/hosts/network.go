@@ -186,8 +186,8 @@ func Find(ctx context.Context, address netip.Addr) (*Lab, Host, error) {
 // hasVirtualAddress reports whether address is currently assigned to the host. It returns false if the host
 // is powered off.
 func (h Host) hasVirtualAddress(ctx context.Context, address netip.Addr) bool {
-	listing,
-		err := commandOutput(ctx, "nsenter", "--net="+h.namespaceFile(), "ip", "-o", "address", "show", "to",
-		address.String())
+	listing, err :=
+		commandOutput(ctx, "nsenter", "--net="+h.namespaceFile(), "ip", "-o", "address", "show", "to",
+			address.String())
 	return err == nil && strings.TrimSpace(listing) != ""
 }

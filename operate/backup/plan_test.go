@@ -36,7 +36,7 @@ func TestPartialBackupMustBeRequested(t *testing.T) {
 
 func TestOmissionsListMessagesStoredOnlyOnOtherNodes(t *testing.T) {
 	s, p := twoNodeBackup()
-	// The second argument of omissions specifies whether the MQTT plugin is enabled.
+	// The hasMQTT parameter of omissions specifies whether the MQTT plugin is enabled.
 	assert.Empty(t, s.omissions(p, false))
 	require.NoError(t, json.Unmarshal(
 		[]byte(`{"exchanges": [{"vhost": "/", "name": "later", "type": "x-delayed-message"}]}`), &s.routing))

@@ -473,8 +473,8 @@ func TestAnArchiveMustFitOnTheDisk(t *testing.T) {
 	// This is enough space for one of the two volumes of 10 MiB, with 1 MiB to spare.
 	const free = bootSpace + 11<<20
 	assert.NoError(t, a.checkCapacity(free, []string{"a"}, 0))
-	// Both volumes need 2 * (10 MiB + bootSpace), which is about 289 MB. The last argument is the
-	// disk_free_limit of the nodes that already run on the engine.
+	// Both volumes need 2 * (10 MiB + bootSpace), which is about 289 MB. diskFreeLimit is the disk_free_limit
+	// of the nodes that already run on the engine.
 	assert.ErrorContains(t, a.checkCapacity(free+bootSpace, a.Nodes, 0), "unpacking the archive takes 289MB")
 	assert.ErrorContains(t, a.checkCapacity(free, []string{"a"}, 2e6), "2MB must stay free")
 }

@@ -34,8 +34,8 @@ var (
 
 // StackOutputs returns the outputs of a stack's cluster, including secrets. The Pulumi project must be in
 // dir or one of its parents. If the Pulumi program does not export the outputs, they are read from the
-// cluster component in the stack's state. If the stack has several cluster components, the last argument
-// names the one to read. Otherwise it may be empty.
+// cluster component in the stack's state. If the stack has several cluster components, componentName names
+// the one to read. Otherwise it may be empty.
 //
 // StackOutputs runs `pulumi stack output` directly. The Automation API would run the same command, but it
 // first runs `pulumi stack select`, which changes the stack that the user's next command acts on.

@@ -137,8 +137,8 @@ func findChromium(t *testing.T) string {
 // URL, and selects a dashboard if it is not empty. The page's scripts get 4 s of virtual time to run.
 func browse(t *testing.T, s Server, fragment string, flags ...string) string {
 	t.Helper()
-	output,
-		err := chromiumCommand(t, s.Handler(), fragment, append(flags, "--virtual-time-budget=4000")...).Output()
+	output, err :=
+		chromiumCommand(t, s.Handler(), fragment, append(flags, "--virtual-time-budget=4000")...).Output()
 	require.NoError(t, err)
 	return string(output)
 }

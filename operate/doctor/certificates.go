@@ -59,7 +59,7 @@ func observeCertificates(ctx context.Context, c *cluster.Cluster) []CertificateS
 // certificateRules detect certificates that clients reject or that expire soon.
 var certificateRules = []rule[CertificateStatus]{
 	{
-		// final skips the next rule, so that a rejected certificate is not also reported as expiring.
+		// skipsRemainingRules skips the next rule, so that a rejected certificate is not also reported as expiring.
 		kind: "certificate-refused", skipsRemainingRules: true,
 		check: func(_ *Status, c CertificateStatus) string {
 			return reportIf(c.VerifyError != "", "clients reject its certificate: %s", c.VerifyError)

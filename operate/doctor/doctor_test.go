@@ -384,8 +384,8 @@ func TestHostsThatAreOff(t *testing.T) {
 func TestNodeDownDiagnosisMentionsALostMajority(t *testing.T) {
 	e := healthyExamination()
 	// Stop the nodes one after another. From the second node on, the majority is lost.
-	for i,
-	explanation := range []string{monitoring.RunbookNodeDown, "Without a majority", "Without a majority"} {
+	explanations := []string{monitoring.RunbookNodeDown, "Without a majority", "Without a majority"}
+	for i, explanation := range explanations {
 		setUnresponsive(&e.Status.Nodes[i], "exited", false, false)
 		assert.Contains(t, findDiagnosis(t, e.diagnose(), "node-down", "rabbit1").Means, explanation)
 	}

@@ -60,7 +60,7 @@ func checkHealth(c *cluster.Cluster, fatalKinds ...Kind) func(context.Context) e
 	return func(ctx context.Context) error {
 		_ = wait.Sleep(ctx, pause) // If ctx is done, observeStatus reports it.
 		start := time.Now()
-		// The last argument skips counting the publishing channels, which is expensive.
+		// Setting withPublishers to false skips counting the publishing channels, which is expensive.
 		status, err := observeStatus(ctx, c, observe.Quick, false)
 		queueCount = max(queueCount, len(status.Queues))
 		if queueCount >= manyQueues {

@@ -19,7 +19,7 @@ func TestFatalProblemAbortsTheWait(t *testing.T) {
 			start := time.Now()
 			err := wait.WhileProgressing(t.Context(), time.Minute, observeInterval, healthyClusterGoal,
 				func(context.Context) error {
-					// The check always finds two problems. The second argument lists the kinds that are fatal.
+					// The check always finds two problems. fatalKinds lists the kinds that are fatal.
 					return newCheckError([]Problem{{Kind: "node-down"}, {Kind: kind}}, []Kind{NodeWithoutQueues})
 				})
 			assert.ErrorAs(t, err, new(*UnhealthyError))

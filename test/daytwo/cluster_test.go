@@ -304,7 +304,7 @@ func publish(t *testing.T, c *cluster.Cluster, queue string) {
 	publishMany(t, c, queue, 1, 1)
 }
 
-// publishMany publishes messages of size bytes to a queue, and waits for their confirms.
+// publishMany publishes count messages of size bytes to a queue, and waits for their confirms.
 func publishMany(t *testing.T, c *cluster.Cluster, queue string, count, size int) {
 	t.Helper()
 	producer, err := clients.NewProducer(c.Outputs().AMQPURLs)

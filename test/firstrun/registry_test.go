@@ -38,8 +38,8 @@ const (
 // requires a login for repositories under private/, and responds with a rate-limit error for repositories
 // under limited/.
 type registry struct {
-	// proxyAddress is the address of the proxy, which the lab's engines pull from. local is the address of the
-	// registry itself, which this machine's engine pushes to.
+	// proxyAddress is the address of the proxy, which the lab's engines pull from. localAddress is the address
+	// of the registry itself, which this machine's engine pushes to.
 	proxyAddress, localAddress string
 }
 

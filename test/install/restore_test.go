@@ -84,7 +84,7 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	// The messages expire after ttl, which is given in milliseconds here.
 	expiring := amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: "150000"}
 
-	// The first argument of declare is the index of the node through which the queue is declared.
+	// The node parameter of declare is the index of the node through which the queue is declared.
 	s.declare(0, "work", nil)
 	s.declare(2, "classic-work", classicArguments)
 	for i, name := range []string{"retry0", "retry1", "retry2"} {

@@ -121,7 +121,7 @@ func (w *simulation) stepClients() {
 	switch {
 	case q.replicated():
 		// Sometimes a message reaches only the leader's log, and is never confirmed. Otherwise q.append
-		// replicates it, either to all online followers if its second argument is true, or to just enough of them
+		// replicates it, either to all online followers if toAllFollowers is true, or to just enough of them
 		// for a majority.
 		if w.pick("confirmed", 4) == 3 && q.hasLeader() {
 			leader := q.replicaOn(q.leader)

@@ -163,7 +163,7 @@ func (w *world) checkLog(q *queue) {
 func (q *queue) sync(r *replica) { r.node.volume.logs[q] = slices.Clone(q.replicaOn(q.leader).log(q)) }
 
 // append writes a message to the leader's log, and copies that log to just enough followers for a majority.
-// If the second argument is true, it copies the log to all online followers. It reports whether the message
+// If toAllFollowers is true, it copies the log to all online followers. It reports whether the message
 // was committed.
 func (q *queue) append(message int, toAllFollowers bool) bool {
 	if !q.hasLeader() {

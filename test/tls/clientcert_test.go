@@ -72,7 +72,7 @@ func requireClientCertificates(
 	}
 }
 
-// issueClientCertificate issues a client certificate for a user from the CA in pair.
+// issueClientCertificate issues a client certificate for a user from clientCA.
 func issueClientCertificate(t *testing.T, clientCA certificate.Pair, user string) *tls.Certificate {
 	t.Helper()
 	authority, err := certificate.ReadAuthority(clientCA)

@@ -261,8 +261,8 @@ func TestCertbotHook(t *testing.T) {
 	authority, err := certificate.ReadAuthority(pair)
 	require.NoError(t, err)
 	issue := func(name, renewal string) certificate.Pair {
-		issued,
-			err := authority.Issue(certificate.Subject{Name: name, AltNames: []string{name}}, renewal, time.Now())
+		issued, err :=
+			authority.Issue(certificate.Subject{Name: name, AltNames: []string{name}}, renewal, time.Now())
 		require.NoError(t, err)
 		return issued
 	}

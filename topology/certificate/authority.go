@@ -122,8 +122,8 @@ func (a *Authority) Issue(subject Subject, renewal string, now time.Time) (Pair,
 	if err != nil {
 		return Pair{}, err
 	}
-	serial,
-		err := a.derive("serial number of "+identity+"\x00"+strings.Join(subject.AltNames, "\x00"), serialBytes)
+	serial, err :=
+		a.derive("serial number of "+identity+"\x00"+strings.Join(subject.AltNames, "\x00"), serialBytes)
 	if err != nil {
 		return Pair{}, err
 	}

@@ -210,8 +210,8 @@ func verifyChain(chain, authorities []*x509.Certificate, now time.Time) error {
 	for _, c := range chain[1:] {
 		intermediates.AddCert(c)
 	}
-	verified,
-		err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, CurrentTime: now})
+	verified, err :=
+		chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, CurrentTime: now})
 	if err != nil {
 		return err
 	}

@@ -119,7 +119,7 @@ func PrometheusConf(s Stack) string {
 }
 
 // ScrapeFile renders the stack's scrape jobs for the `scrape_config_files` setting of an external
-// Prometheus. The second argument is the path of the CA certificate, which is used only if the stack has
+// Prometheus. caPath is the path of the CA certificate, which is used only if the stack has
 // TLS.
 func ScrapeFile(s Stack, caPath string) string {
 	configs := baseConfig(s, caPath).ScrapeConfigs

@@ -45,7 +45,7 @@ func TestSpread(t *testing.T) {
 	}
 }
 
-// A zone is critical if the members in the other zones do not form a majority. The second argument of
+// A zone is critical if the members in the other zones do not form a majority. The assignments parameter of
 // criticalZonesAmong lists the hosts that have a member.
 func TestCriticalZones(t *testing.T) {
 	threeZones := hostsInZones("a", "b", "c")

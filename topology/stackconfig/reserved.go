@@ -8,7 +8,7 @@ import (
 // reservation describes RabbitMQ settings that Warren depends on, and that an operator must not change.
 type reservation struct {
 	// confKeys lists the rabbitmq.conf keys. Each also covers the keys that extend it with a dot, so "listeners"
-	// covers "listeners.tcp.default". terms lists the corresponding advanced.config settings, in the form
+	// covers "listeners.tcp.default". advancedKeys lists the corresponding advanced.config settings, in the form
 	// "<Erlang application>.<key>".
 	confKeys, advancedKeys []string
 	// effect describes what changing the setting would do, and follows "which" in the error message. remedy

@@ -198,8 +198,8 @@ func checkOffsets(h history.History) []Violation {
 
 	repeats := map[string]Messages{}
 	for _, p := range h.Publishes {
-		// fewest estimates how many copies of the message the stream contains. It is the smallest number of
-		// deliveries to any consumer, but at least 1.
+		// fewestDeliveries estimates how many copies of the message the stream contains. It is the smallest
+		// number of deliveries to any consumer, but at least 1.
 		fewestDeliveries := math.MaxInt
 		for consumer := range connectionChanges {
 			fewestDeliveries = min(fewestDeliveries, max(1, deliveryCounts[receipt{p.ID, consumer}]))

@@ -16,8 +16,8 @@ import (
 )
 
 func TestClockChangeWithoutEffectIsDetected(t *testing.T) {
-	// The argument of checkOffset is how far the node's clock is ahead of the machine's. clockJump requires it
-	// to be at least 59 minutes ahead, and clockDrift requires it to be at least 2 seconds behind.
+	// The ahead parameter of checkOffset is how far the node's clock is ahead of the machine's. clockJump
+	// requires it to be at least 59 minutes ahead, and clockDrift requires it to be at least 2 seconds behind.
 	assert.Error(t, clockJump.checkOffset(0))
 	assert.Error(t, clockJump.checkOffset(-time.Hour))
 	assert.NoError(t, clockJump.checkOffset(time.Hour))

@@ -40,9 +40,9 @@ var expectNoConfirms = checker.Expectation{NoConfirms: true}
 // unsynced data.
 var expectUnsyncedLost = checker.Expectation{NoConfirms: true, UnsyncedLost: true}
 
-// expectOnHosts is the counterpart of expectWithin for a stack on several hosts. The first argument limits
-// the pause in confirms for clients that have several endpoints. The second limits it for clients that use
-// only the virtual address, the IP address that moves between the load balancers.
+// expectOnHosts is the counterpart of expectWithin for a stack on several hosts. failoverLimit limits
+// the pause in confirms for clients that have several endpoints. virtualAddressLimit limits it for clients
+// that use only the virtual address, the IP address that moves between the load balancers.
 func expectOnHosts(failoverLimit, virtualAddressLimit time.Duration) checker.Expectation {
 	return checker.Expectation{MaxOutage: map[string]time.Duration{
 		history.AnyNode: failoverLimit, history.LoadBalancer: failoverLimit,

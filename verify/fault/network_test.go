@@ -106,7 +106,7 @@ func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
 func TestRingGivesEveryNodeADifferentMajority(t *testing.T) {
 	for _, n := range []int{5, 7, 9} {
 		majorities := map[string]bool{}
-		// ring returns, for each node i, the indexes of the nodes that i cannot reach.
+		// blockedInRing returns, for each node i, the indexes of the nodes that i cannot reach.
 		for i, blocked := range blockedInRing(n) {
 			assert.NotContains(t, blocked, i)
 			assert.GreaterOrEqual(t, n-len(blocked), n/2+1, "node %d of %d", i, n)

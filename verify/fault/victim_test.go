@@ -15,8 +15,8 @@ import (
 	"warren/topology"
 )
 
-// openWithQueue opens a cluster with the named nodes. Their management API answers every request with the
-// second argument, which is the JSON description of a queue.
+// openWithQueue opens a cluster with the named nodes. Their management API answers every request with
+// queueJSON, which is the JSON description of a queue.
 func openWithQueue(t *testing.T, queueJSON string, nodeNames ...string) *cluster.Cluster {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

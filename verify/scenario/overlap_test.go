@@ -98,15 +98,15 @@ func TestHealingNoteIsReported(t *testing.T) {
 func TestOverlappingFaultWithoutEffectIsReported(t *testing.T) {
 	failing := func() (*fault.Injection, error) { return nil, errors.New("rabbit2 is down") }
 	first := &fakeInjection{}
-	result,
-		_ := fastRunner(&fakeRig{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
-		"first": injecting(first), "second": failing}))
+	result, _ :=
+		fastRunner(&fakeRig{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+			"first": injecting(first), "second": failing}))
 	require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Contains(t, result.Injected, "second: did not take effect: rabbit2 is down")
 
-	result,
-		_ = fastRunner(&fakeRig{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
-		"first": failing, "second": failing}))
+	result, _ =
+		fastRunner(&fakeRig{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+			"first": failing, "second": failing}))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "none of the faults took effect")
 }

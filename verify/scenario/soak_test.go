@@ -78,7 +78,7 @@ func TestUncheckedMemoryIsReported(t *testing.T) {
 		balancer.Samples[i].Restarts = i / 25
 	}
 	series := []report.Memory{memorySeries("rabbit1", func(int) int { return 400 }), balancer, {Name: "rabbit2"}}
-	// The second argument says whether the soak test ran without restarts for long enough to check every
+	// hadEnoughTime says whether the soak test ran without restarts for long enough to check every
 	// process. If it did not, an unchecked process is only a note. If it did, the same text is a problem.
 	problems, notes := checkMemory(series, false)
 	assert.Empty(t, problems, "the soak was too short")

@@ -25,7 +25,7 @@ import (
 type Config struct {
 	// Queue is the name of an existing queue. Messages are published to it through the default exchange.
 	Queue string
-	// Workload determines how the queue is used. Workload.QueueType must match how the queue was declared.
+	// Workload determines how the queue is used. Workload.Queue.Type must match how the queue was declared.
 	Workload Workload
 	// Paths lists the routes to the cluster. Each path gets one producer and one consumer.
 	Paths []Path

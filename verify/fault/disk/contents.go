@@ -153,7 +153,7 @@ func (h *Handle) tear(p []byte, offset int64, cancel <-chan struct{}) error {
 	if err := d.impede(opWrite, h.inode, cancel); err != nil {
 		return err
 	}
-	// Disk.Clear has restored the power, but the write is still incomplete.
+	// A Clear command has restored the power, but the write is still incomplete.
 	return syscall.EIO
 }
 

@@ -91,7 +91,8 @@ func (d *Disk) Mknod(dir *Inode, entry string, mode uint32, owner Owner) (*Inode
 	})
 }
 
-// create adds a new inode to a directory. It calls do to create the inode in the backing directory.
+// create adds a new inode to a directory. It calls createInBackingDir to create the inode in the backing
+// directory.
 func (d *Disk) create(
 	dir *Inode, entry string, kind uint32, owner Owner, createInBackingDir func(path string) error,
 ) (*Inode, error) {

@@ -46,6 +46,8 @@ func (e *Evaluator) SeriesOf(n Node) (topology.Series, bool) {
 	return SeriesOf(version)
 }
 
+// AllOnSameSeries reports whether all nodes with a known version are on the same release series.
+//
 // Mixed series mean that a rolling upgrade was interrupted. refuseUpgrade normally refuses an upgrade while
 // feature flags are disabled, but makes an exception if the series are mixed. The upgrade can then finish,
 // and the reconcile job enables the flags afterwards.

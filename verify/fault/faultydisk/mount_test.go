@@ -295,12 +295,16 @@ func TestSlowAndHangingSyncs(t *testing.T) {
 	require.NoError(t, file.Sync())
 	assert.GreaterOrEqual(t, time.Since(start), 50*time.Millisecond)
 
+	affectedOps := func() int64 { return m.disk.Execute(disk.Command{Do: disk.Status}).AffectedOps }
+	before := affectedOps()
 	m.disk.Execute(disk.Command{Do: disk.Hang, Op: "fsync"})
+	// If the test fails, closing the file would otherwise wait forever for the sync.
+	defer m.disk.Execute(disk.Command{Do: disk.Clear})
 	syncResult := make(chan error, 1)
 	go func() { syncResult <- file.Sync() }()
-	// Wait until the second sync is blocked. The two affected operations are the slow sync and this one.
-	require.Eventually(t, func() bool { return m.disk.Execute(disk.Command{Do: disk.Status}).AffectedOps == 2 },
-		time.Minute, time.Millisecond)
+	// Wait until the second sync is blocked. The exact count is not predictable, because Go repeats a sync
+	// that a signal has interrupted.
+	require.Eventually(t, func() bool { return affectedOps() > before }, time.Minute, time.Millisecond)
 	assert.Empty(t, syncResult)
 	m.disk.Execute(disk.Command{Do: disk.Clear})
 	assert.NoError(t, <-syncResult)

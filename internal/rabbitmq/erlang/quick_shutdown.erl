@@ -16,6 +16,9 @@
 -define(GRACE_PERIOD, 1000).
 %% The time after which the shutdown begins in any case, in milliseconds.
 -define(TIMEOUT, 2000).
+%% How many times the self-test tries to resume a listener, and the pause between attempts in milliseconds.
+-define(RESUME_ATTEMPTS, 100).
+-define(RESUME_INTERVAL, 100).
 
 %% The handler that was added last is called first.
 start(_) -> ok = gen_event:add_handler(erl_signal_server, ?MODULE, []).
@@ -46,4 +49,14 @@ disconnect_clients() ->
 self_test(_) ->
     Listeners = maps:keys(ranch:info()),
     ok = disconnect_clients(),
-    lists:foreach(fun(Listener) -> ok = ranch:resume_listener(Listener) end, Listeners).
+    lists:foreach(fun(Listener) -> ok = resume_listener(Listener, ?RESUME_ATTEMPTS) end, Listeners).
+
+%% Erlang closes the socket of a suspended listener asynchronously, so its port can still be in use.
+resume_listener(Listener, AttemptsLeft) ->
+    case ranch:resume_listener(Listener) of
+        {error, eaddrinuse} when AttemptsLeft > 1 ->
+            timer:sleep(?RESUME_INTERVAL),
+            resume_listener(Listener, AttemptsLeft - 1);
+        Result ->
+            Result
+    end.

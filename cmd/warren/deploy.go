@@ -66,9 +66,6 @@ Arguments after "--" are passed to Pulumi.`,
   # Upgrade to the images that the stack's tags currently point to
   warren up --stack prod --upgrade`,
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
-		if err := s.EnsureImages(cmd.Context()); err != nil {
-			return err
-		}
 		if err := s.Up(cmd.Context()); err != nil {
 			return err
 		}

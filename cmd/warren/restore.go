@@ -281,7 +281,7 @@ queue. By default, FILE is named after the stack and the time. The command repor
 asks for confirmation. It then restores the stack from the archive.
 
 If the stack runs on several hosts, first edit warren:hosts. Change the engine and address of each lost host
-to those of a new machine, but do not change its name.`,
+to point to a new machine, but do not change its name.`,
 		Example: `  # Rebuild the stack prod from its surviving nodes
   warren recover --stack prod
 

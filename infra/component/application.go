@@ -22,6 +22,7 @@ import (
 	"warren/definitions/live"
 	"warren/infra/preflight"
 	"warren/internal/english"
+	"warren/internal/parallel"
 	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/suggest"
@@ -110,10 +111,28 @@ func firstUser(cluster *topology.Cluster, app *definitions.Application) string {
 	}).Name
 }
 
+// hasDefinitions reports whether there is a cluster whose definitions can be read.
+func (d *deployment) hasDefinitions(ctx *pulumi.Context) bool {
+	return d.Live.Last.Deployed && !ctx.RunningWithMocks()
+}
+
+// readDefinitions reads the definitions that the cluster has before this deployment.
+func (d *deployment) readDefinitions(ctx context.Context) (*live.State, error) {
+	// Log in as the agent, because this deployment may be the one that sets the administrator's password.
+	agent := d.newNodeClient(topology.AgentUsername, d.Secrets.AgentPassword())
+	agent.nodes = slices.DeleteFunc(slices.Clone(agent.nodes), func(n topology.NodeOutput) bool {
+		observed, _ := d.Live.Observed.Node(plan.NodeName(n.NodeName))
+		return observed.State != plan.Serving // A query to a frozen node would take a minute to time out.
+	})
+	return live.ReadDefinitions(ctx, agent)
+}
+
 // planApplication determines which of the application's definitions have to change, and returns an error
 // for changes that are impossible. If the cluster does not respond or an environment variable is missing,
 // it only logs a warning, because this deployment may be needed to repair the cluster.
-func (d *deployment) planApplication(ctx *pulumi.Context) error {
+//
+// state and readErr are the results of readDefinitions. Both are nil if the cluster has no definitions yet.
+func (d *deployment) planApplication(ctx *pulumi.Context, state *live.State, readErr error) error {
 	warn := func(lines ...string) error {
 		if len(lines) == 0 {
 			return nil
@@ -122,7 +141,7 @@ func (d *deployment) planApplication(ctx *pulumi.Context) error {
 	}
 	passwords := live.Passwords(d.outputs)
 	desired, err := d.app.ExpandSecrets(os.LookupEnv)
-	if !d.Live.Last.Deployed || ctx.RunningWithMocks() {
+	if !d.hasDefinitions(ctx) {
 		if err != nil {
 			return err
 		}
@@ -139,14 +158,7 @@ func (d *deployment) planApplication(ctx *pulumi.Context) error {
 	if err != nil {
 		return warn(err.Error() + ". Without them, the deployment fails at its last step")
 	}
-	// Log in as the agent, because this deployment may be the one that sets the administrator's password.
-	agent := d.newNodeClient(topology.AgentUsername, d.Secrets.AgentPassword())
-	agent.nodes = slices.DeleteFunc(slices.Clone(agent.nodes), func(n topology.NodeOutput) bool {
-		observed, _ := d.Live.Observed.Node(plan.NodeName(n.NodeName))
-		return observed.State != plan.Serving // A query to a frozen node would take a minute to time out.
-	})
-	state, err := live.ReadDefinitions(ctx.Context(), agent)
-	if err != nil {
+	if readErr != nil {
 		return warn("the cluster's users and queues could not be read from any node. Missing definitions will " +
 			"be created at the end of the deployment, and nothing will be removed")
 	}
@@ -305,10 +317,8 @@ func (d *deployment) awaitLoadBalancers(
 		all = append(all, r)
 	}
 	return pulumi.All(all...).ApplyT(func([]any) ([]pulumi.Resource, error) {
-		for _, host := range d.Topology.LoadBalancerHosts {
-			if err := d.awaitLoadBalancer(host); err != nil {
-				return nil, d.fail(ctx, d.cluster, err)
-			}
+		if err := parallel.Each(d.Topology.LoadBalancerHosts, d.awaitLoadBalancer); err != nil {
+			return nil, d.fail(ctx, d.cluster, err)
 		}
 		return nil, nil
 	}).(pulumi.ResourceArrayOutput)

@@ -12,6 +12,7 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/definitions"
+	"warren/definitions/live"
 	"warren/infra/agentbinary"
 	"warren/infra/preflight"
 	"warren/internal/engine"
@@ -254,17 +255,9 @@ func showProgress(ctx *pulumi.Context) progress.Func {
 // It logs a warning for each check that could not run, and for each feature that does not work with the
 // image.
 func (d *deployment) runPreflightChecks(ctx *pulumi.Context) error {
-	pinned, err := d.pinnedImages(ctx)
-	if err != nil {
-		return err
-	}
 	var selfTestErr error
 	var selfTestGroup sync.WaitGroup
-	selfTestGroup.Go(func() {
-		d.selfTest, selfTestErr = d.Live.TestImage(ctx.Context(), preflight.ImageTest{
-			Engines: d.Engines, Cluster: d.Topology, Pinned: pinned, Test: d.testImage, Progress: showProgress(ctx),
-		})
-	})
+	selfTestGroup.Go(func() { d.selfTest, selfTestErr = d.runSelfTest(ctx) })
 	desired := preflight.Desired(d.Topology, d.Secrets.ErlangCookie, d.Owner)
 	report, checkErr := preflight.Check(ctx.Context(), d.Engines, d.Topology, d.Live, desired)
 	receiversErr := report.CheckReceivers(ctx.Context(), d.Engines, d.Topology, d.args.AlertReceivers)
@@ -290,20 +283,41 @@ func (d *deployment) runPreflightChecks(ctx *pulumi.Context) error {
 	return errors.Join(checkErr, joinProblems(receiversErr, rulesErr), selfTestErr)
 }
 
+// runSelfTest tests the RabbitMQ image that the nodes will run, unless it has been tested before.
+func (d *deployment) runSelfTest(ctx *pulumi.Context) (topology.SelfTest, error) {
+	pinned, err := d.pinnedImages(ctx)
+	if err != nil {
+		return topology.SelfTest{}, err
+	}
+	return d.Live.TestImage(ctx.Context(), preflight.ImageTest{
+		Engines: d.Engines, Cluster: d.Topology, Pinned: pinned, Test: d.testImage, Progress: showProgress(ctx),
+	})
+}
+
 // check runs the preflight checks, issues the certificates, computes the outputs, and plans the changes to
 // the definitions. It returns an error for anything that would make the deployment fail halfway.
 func (d *deployment) check(ctx *pulumi.Context) error {
 	if err := preflight.CheckName(ctx.Context(), d.Engines, d.Topology, d.Owner); err != nil {
 		return err
 	}
-	if err := d.runPreflightChecks(ctx); err != nil {
-		return err
+
+	// Read the cluster's definitions while the checks run, because both mostly wait for the engines.
+	d.outputs = d.Topology.Outputs(d.Secrets)
+	var actual *live.State
+	var readErr error
+	var reading sync.WaitGroup
+	if d.hasDefinitions(ctx) {
+		reading.Go(func() { actual, readErr = d.readDefinitions(ctx.Context()) })
+	}
+	checkErr := d.runPreflightChecks(ctx)
+	reading.Wait()
+	if checkErr != nil {
+		return checkErr
 	}
 	if err := d.prepareCertificates(ctx, time.Now()); err != nil {
 		return err
 	}
 
-	d.outputs = d.Topology.Outputs(d.Secrets)
 	d.outputs.Version = release.Version
 	d.outputs.Owner = d.Owner
 	d.outputs.Engine = d.engineAddress
@@ -316,7 +330,7 @@ func (d *deployment) check(ctx *pulumi.Context) error {
 	d.outputs.Users = userOutputs(d.Topology, d.Secrets, d.app, d.args.UserPasswords)
 	d.outputs.CACertificate = d.TLS.Authority
 	d.outputs.InlineDefinitions = d.args.Definitions != ""
-	return d.planApplication(ctx)
+	return d.planApplication(ctx, actual, readErr)
 }
 
 // prepare generates the files for the containers, and kills the reconcile job of an interrupted deployment.
@@ -353,17 +367,15 @@ func (d *deployment) agentBinaries(ctx context.Context) (map[string]agentbinary.
 	byHost := map[string]agentbinary.Binary{}
 	byArchitecture := map[string]agentbinary.Binary{}
 	for _, host := range d.Topology.HostNames() {
-		info, err := d.Engines.On(host).Info(ctx)
-		if err != nil {
-			return nil, fmt.Errorf("querying the engine's architecture: %w", err)
-		}
-		binary, cached := byArchitecture[info.Architecture]
+		architecture := d.report.Architectures[d.Engines.On(host).Host]
+		binary, cached := byArchitecture[architecture]
 		if !cached {
-			binary, err = d.getAgentBinary(ctx, ".", info.Architecture)
+			var err error
+			binary, err = d.getAgentBinary(ctx, ".", architecture)
 			if err != nil {
 				return nil, err
 			}
-			byArchitecture[info.Architecture] = binary
+			byArchitecture[architecture] = binary
 		}
 		byHost[host] = binary
 	}

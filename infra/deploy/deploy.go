@@ -21,6 +21,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"warren/internal/progress"
 	"warren/internal/project"
@@ -157,7 +158,7 @@ func (s *Stack) Preview(ctx context.Context) error {
 	return s.runOperation(ctx, "preview")
 }
 
-// Up creates or updates the stack, and selects it in Pulumi. [Stack.EnsureImages] must be called first. For
+// Up provides the stack's images, creates or updates the stack, and selects it in Pulumi. For
 // a protected stack, Up shows the changes and asks for confirmation. Without a terminal, it refuses a
 // deployment that would disrupt a protected stack.
 func (s *Stack) Up(ctx context.Context) error {
@@ -179,23 +180,13 @@ func (s *Stack) up(ctx context.Context) error {
 		return err
 	}
 
-	// Exporting the state and selecting the stack each run Pulumi. Its startup time dominates both commands,
-	// so they run concurrently.
-	var st state
-	var exportErr error
-	var export sync.WaitGroup
-	export.Go(func() { st, exportErr = s.exportState(ctx) })
-	created, err := s.selectOrCreate(ctx)
-	export.Wait()
+	st, created, err := s.prepareStateAndImages(ctx)
 	if err != nil {
 		return err
 	}
 
 	// A stack that was just created has nothing to check or repair.
 	if !created {
-		if exportErr != nil {
-			return exportErr
-		}
 		if err := release.Check(s.name, st.lastDeployment().Version); err != nil {
 			return err
 		}
@@ -221,6 +212,29 @@ func (s *Stack) up(ctx context.Context) error {
 		}
 	}
 	return s.runOperation(ctx, "up", noPromptFlags...)
+}
+
+// prepareStateAndImages provides the stack's images, selects or creates the stack, and exports its state. The
+// state is empty if the stack had to be created. The steps run concurrently, because they mostly wait for
+// Pulumi to start and for the hosts to respond.
+func (s *Stack) prepareStateAndImages(ctx context.Context) (st state, created bool, err error) {
+	start := time.Now()
+	var imagesErr, exportErr error
+	var steps sync.WaitGroup
+	steps.Go(func() { imagesErr = s.EnsureImages(ctx) })
+	steps.Go(func() { st, exportErr = s.exportState(ctx) })
+	created, err = s.selectOrCreate(ctx)
+	steps.Wait()
+	if err := errors.Join(imagesErr, err); err != nil || created {
+		return nil, created, err
+	}
+
+	// Building or copying images can take minutes, during which another deployment may have changed the state.
+	const maxStateAge = 5 * time.Second
+	if time.Since(start) > maxStateAge {
+		st, exportErr = s.exportState(ctx)
+	}
+	return st, false, exportErr
 }
 
 // Down destroys an unprotected stack and removes it from Pulumi, but keeps the stack file. Resources on

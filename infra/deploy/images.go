@@ -122,10 +122,7 @@ func (s *Stack) reachableHosts(ctx context.Context) (hosts []topology.Host, unre
 // decides what can be deployed without it.
 func (s *Stack) copyImages(ctx context.Context, local *engine.Client, images []string) error {
 	report := progress.To(s.opts.Stdout)
-	hosts, unreachable, err := s.reachableHosts(ctx)
-	for _, name := range unreachable {
-		report.Printf("Host %s does not answer. No images are copied to it.", name)
-	}
+	hosts, err := s.settings.hosts()
 	if err != nil || len(hosts) == 0 {
 		return err
 	}
@@ -134,9 +131,10 @@ func (s *Stack) copyImages(ctx context.Context, local *engine.Client, images []s
 		return cerrdefs.IsNotFound(err) && !strings.HasPrefix(image, topology.ImagePrefix)
 	})
 	return parallel.Each(hosts, func(h topology.Host) error {
-		docker, err := engine.Connect(h)
+		docker, err := preflight.ConnectIfReachable(ctx, h)
 		if err != nil {
-			return err
+			report.Printf("Host %s does not answer. No images are copied to it.", h.Name)
+			return nil //nolint:nilerr // The Pulumi program reports the error.
 		}
 		defer docker.Close()
 		copied, kept, err := local.CopyImages(ctx, docker, images...)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"warren/internal/engine"
+	"warren/internal/parallel"
 	"warren/topology"
 )
 
@@ -17,33 +18,39 @@ import (
 // reach each other. An error means that the connections could not be tried on some hosts. The problems of
 // the other hosts are still returned.
 func firewallProblems(ctx context.Context, machines []machine, cluster *topology.Cluster) ([]string, error) {
-	var hosts []engine.HostPorts
-	hasNewHost := false
-	for _, m := range machines {
-		running, err := m.Running(ctx, engine.OfStack(cluster.Stack))
-		if err != nil {
-			return nil, err
-		}
-		host := engine.HostPorts{
-			Client: m.Client, Address: cluster.Host(m.Host).Address, Listening: len(running) > 0,
-			Ports: portsUsedByOtherHosts(cluster, m.Host),
-		}
-		// On a host that already runs the stack, the check opens no ports itself, so only the ports that the
-		// running containers publish can be tried.
-		if host.Listening {
-			host.Ports = slices.DeleteFunc(host.Ports, func(port int) bool {
-				_, published := findPublisher(running, host.Address, port)
-				return !published
-			})
-		}
-		hasNewHost = hasNewHost || !host.Listening
-		hosts = append(hosts, host)
+	hosts, err := parallel.Map(machines, func(m machine) (engine.HostPorts, error) {
+		return m.portsToTest(ctx, cluster)
+	})
+	if err != nil {
+		return nil, err
 	}
+	hasNewHost := slices.ContainsFunc(hosts, func(host engine.HostPorts) bool { return !host.Listening })
 	if !hasNewHost || len(hosts) < 2 {
 		return nil, nil
 	}
 	unreachable, testedHosts, err := engine.UnreachablePorts(ctx, hosts, cluster.Image)
 	return describeUnreachablePorts(hosts, unreachable, testedHosts), err
+}
+
+// portsToTest returns the ports of a machine to which the other hosts should try to connect.
+func (m machine) portsToTest(ctx context.Context, cluster *topology.Cluster) (engine.HostPorts, error) {
+	running, err := m.Running(ctx, engine.OfStack(cluster.Stack))
+	if err != nil {
+		return engine.HostPorts{}, err
+	}
+	host := engine.HostPorts{
+		Client: m.Client, Address: cluster.Host(m.Host).Address, Listening: len(running) > 0,
+		Ports: portsUsedByOtherHosts(cluster, m.Host),
+	}
+	// On a host that already runs the stack, the check opens no ports itself, so only the ports that the
+	// running containers publish can be tried.
+	if host.Listening {
+		host.Ports = slices.DeleteFunc(host.Ports, func(port int) bool {
+			_, published := findPublisher(running, host.Address, port)
+			return !published
+		})
+	}
+	return host, nil
 }
 
 // portsUsedByOtherHosts returns the ports of a host that the other hosts connect to.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"warren/internal/engine"
+	"warren/internal/wait"
 	"warren/topology"
 )
 
@@ -76,6 +77,18 @@ func checkSameNodes(cluster *topology.Cluster, last LastDeployment, unreachable 
 
 // pingTimeout limits the check whether an engine responds. Over SSH, this takes several round trips.
 const pingTimeout = 10 * time.Second
+
+// ConnectIfReachable returns a client for a host's engine, or an error if the engine does not respond.
+func ConnectIfReachable(ctx context.Context, host topology.Host) (*engine.Client, error) {
+	docker, err := engine.Connect(host)
+	if err != nil {
+		return nil, err
+	}
+	if err := wait.WithTimeout(ctx, pingTimeout, docker.Ping); err != nil {
+		return nil, errors.Join(err, docker.Close())
+	}
+	return docker, nil
+}
 
 // Unreachable returns the names of the hosts whose engines do not respond.
 func Unreachable(ctx context.Context, hosts []topology.Host) (names []string) {

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/moby/moby/client"
 
 	"warren/internal/engine"
+	"warren/internal/parallel"
 	"warren/internal/progress"
 	"warren/topology"
 )
@@ -20,21 +20,20 @@ import (
 func PullImages(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, report progress.Func,
 ) error {
-	problems := make([][]string, len(docker))
-	for i, host := range docker {
+	// Neither of the following steps returns an error. They return a list of problems for each host.
+	problems, _ := parallel.Map(docker, func(host *engine.Client) ([]string, error) {
 		if problem := unsupportedEngine(ctx, host); problem != "" {
-			problems[i] = []string{problem}
+			return []string{problem}, nil
 		}
-	}
+		return nil, nil
+	})
 	if unsupported := mergeProblems(docker, problems); len(unsupported) > 0 {
 		return &Error{unsupported}
 	}
 
-	var wg sync.WaitGroup
-	for i, host := range docker {
-		wg.Go(func() { problems[i] = pullOnHost(ctx, host, cluster, report) })
-	}
-	wg.Wait()
+	problems, _ = parallel.Map(docker, func(host *engine.Client) ([]string, error) {
+		return pullOnHost(ctx, host, cluster, report), nil
+	})
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

@@ -102,7 +102,9 @@ func machineProblems(
 	}
 	problems = append(clockProblems(machines), certificateProblems(machines, cluster)...)
 	report.OpenFiles = map[string]int{}
+	report.Architectures = map[string]string{}
 	for i, m := range machines {
+		report.Architectures[m.Host] = m.info.Architecture
 		for _, problem := range findings[i].problems {
 			problems = append(problems, m.prefix()+problem)
 		}
@@ -136,6 +138,13 @@ func (f *hostFindings) add(check string, problems []string, err error) {
 func (m machine) check(
 	ctx context.Context, cluster *topology.Cluster, live *LiveState,
 ) (hostFindings, error) {
+	// Measuring the disk runs a command in a container, which takes as long as all other checks together.
+	var diskProblems []string
+	var diskErr error
+	var measuring sync.WaitGroup
+	measuring.Go(func() { diskProblems, diskErr = m.diskProblems(ctx, cluster, live) })
+	defer measuring.Wait()
+
 	var f hostFindings
 	ports, err := portProblems(ctx, m.Client, cluster, m.Host)
 	if err != nil {
@@ -147,9 +156,9 @@ func (m machine) check(
 	}
 	f.problems = slices.Concat(memoryProblems(m.info, cluster, m.Host), ports, names)
 
-	problems, err := m.diskProblems(ctx, cluster)
-	f.add("the free disk space", problems, err)
-	problems, err = m.addressProblems(ctx, cluster)
+	problems, err := m.addressProblems(ctx, cluster)
+	measuring.Wait()
+	f.add("the free disk space", diskProblems, diskErr)
 	f.add("the host's address", problems, err)
 	f.openFiles, problems, err = m.openFileLimit(ctx, cluster, live)
 	f.add("the limit on open files", problems, err)
@@ -300,25 +309,37 @@ func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []
 }
 
 // freeDisk returns the number of free bytes on the disk where the engine stores its volumes.
-func (m machine) freeDisk(ctx context.Context, image string) (int64, error) {
+func (m machine) freeDisk(ctx context.Context, image string, live *LiveState) (int64, error) {
 	if m.IsLocal() {
 		// Statfs fails if the engine runs in a virtual machine, as with Docker Desktop, or if the user has no
-		// access to the directory. A probe container is used in that case.
+		// access to the directory. A container has to measure the disk in that case.
 		var fs syscall.Statfs_t
 		if err := syscall.Statfs(m.info.DockerRootDir, &fs); err == nil {
 			return int64(fs.Bavail * uint64(fs.Bsize)), nil
+		}
+	}
+	for key, c := range live.Containers {
+		hasDataInVolume := c.Role == topology.RoleNode && c.DataDirectory == ""
+		if key.Host != m.Host || !c.Running || !hasDataInVolume {
+			continue
+		}
+		// This fails if the container is paused or is being restarted.
+		if free, err := m.FreeDiskIn(ctx, c.ID, topology.DataPath); err == nil {
+			return free, nil
 		}
 	}
 	return m.FreeDisk(ctx, image, "")
 }
 
 // diskProblems checks the free space on Docker's disk, unless the host's nodes have a data directory.
-func (m machine) diskProblems(ctx context.Context, cluster *topology.Cluster) ([]string, error) {
+func (m machine) diskProblems(
+	ctx context.Context, cluster *topology.Cluster, live *LiveState,
+) ([]string, error) {
 	if cluster.DataDirectoryOn(m.Host) != "" {
 		return nil, nil
 	}
 	need := neededDisk(cluster, m.Host)
-	free, err := m.freeDisk(ctx, cluster.Image)
+	free, err := m.freeDisk(ctx, cluster.Image, live)
 	if err != nil || free >= need {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"warren/internal/engine"
+	"warren/internal/parallel"
 	"warren/internal/plan"
 	"warren/topology"
 )
@@ -120,14 +121,22 @@ func observeFrom(
 		inventory:     newInventory(time.Now()),
 		lossConfirmed: os.Getenv(topology.LostVariable) == "1",
 	}
+	objectsByHost, err := parallel.Map(docker, func(host *engine.Client) (stackObjects, error) {
+		objects, err := listObjects(ctx, host, cluster.Stack, cluster.Images()...)
+		if err != nil {
+			return objects, fmt.Errorf("%w%s", err, OnHost(host.Host))
+		}
+		return objects, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
 	var containers []container.Summary
 	var volumes []volume.Volume
 	engines := map[string]*engine.Client{} // The keys are container IDs.
-	for _, host := range docker {
-		objects, err := listObjects(ctx, host, cluster.Stack, cluster.Images()...)
-		if err != nil {
-			return nil, fmt.Errorf("%w%s", err, OnHost(host.Host))
-		}
+	for i, host := range docker {
+		objects := objectsByHost[i]
 		live.addObjects(host.Host, objects)
 		containers = append(containers, objects.containers...)
 		volumes = append(volumes, objects.volumes...)

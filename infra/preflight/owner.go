@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"warren/internal/engine"
+	"warren/internal/parallel"
 	"warren/internal/plan"
 	"warren/topology"
 )
@@ -165,7 +166,7 @@ func stackNotFoundError(docker *engine.Client, stack, verb string) error {
 // Volume names contain the cluster's name, so Pulumi would create new volumes and delete the old volumes
 // with all their messages.
 func CheckName(ctx context.Context, docker engine.Group, cluster *topology.Cluster, owner string) error {
-	for _, host := range docker {
+	return parallel.Each(docker, func(host *engine.Client) error {
 		volumes, err := host.Volumes(ctx, engine.Labeled(topology.LabelOwner+"="+owner))
 		if err != nil {
 			return fmt.Errorf("listing the volumes of cluster %s%s: %w", cluster.Stack, OnHost(host.Host), err)
@@ -178,6 +179,6 @@ func CheckName(ctx context.Context, docker engine.Group, cluster *topology.Clust
 					previousName, cluster.Stack)
 			}
 		}
-	}
-	return nil
+		return nil
+	})
 }

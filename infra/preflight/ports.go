@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -78,11 +79,18 @@ func portProblems(
 	if err != nil {
 		return nil, fmt.Errorf("listing the engine's containers: %w", err)
 	}
+	// Skip the ports that the stack's running containers publish. Usually, that leaves nothing to check.
+	ports := slices.DeleteFunc(hostPorts(cluster, host), func(port hostPort) bool {
+		holder, found := findPublisher(containers, port.address, port.number)
+		return found && holder.Labels[topology.LabelStack] == cluster.Stack
+	})
+	if len(ports) == 0 {
+		return nil, nil
+	}
 	own, err := ownPorts(ctx, docker, cluster)
 	if err != nil {
 		return nil, err
 	}
-	ports := hostPorts(cluster, host)
 	var listening map[int]bool
 	if host != "" {
 		listening = listeningPorts(ctx, address, ports)
@@ -100,8 +108,8 @@ func portProblems(
 		}
 		holder, found := findPublisher(containers, port.address, port.number)
 		switch {
-		case found && holder.Labels[topology.LabelStack] == cluster.Stack, !found && own[port.number]:
-			// The stack itself is using the port.
+		case !found && own[port.number]:
+			// The port belongs to a container of the stack that is not running.
 		case found:
 			problems = append(problems, fmt.Sprintf("port %d (%s) belongs to the container %s: %s",
 				port.number, port.purpose, strings.TrimPrefix(holder.Names[0], "/"), remedy))

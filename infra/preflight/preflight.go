@@ -42,6 +42,9 @@ type Report struct {
 	// OpenFiles maps the name of each host to the limit on open files for the nodes on that host. A host has
 	// no entry if its limit could not be measured.
 	OpenFiles map[string]int
+	// Architectures maps the name of each reachable host to the architecture that its engine reports, such as
+	// "x86_64".
+	Architectures map[string]string
 }
 
 // notRunMessage returns the message for a check that could not run.

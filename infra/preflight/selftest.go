@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"warren/internal/engine"
+	"warren/internal/parallel"
 	"warren/internal/progress"
 	"warren/internal/rabbitmq/erlang"
 	"warren/topology"
@@ -82,7 +83,8 @@ func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTe
 // returns the distinct fingerprints of those images. A fingerprint identifies an image's content, and
 // unlike an image ID, it does not depend on the engine's image store.
 func (t ImageTest) images(ctx context.Context) (images, fingerprints []string, err error) {
-	for _, docker := range t.Engines {
+	type engineImage struct{ reference, fingerprint string }
+	found, err := parallel.Map(t.Engines, func(docker *engine.Client) (engineImage, error) {
 		image := t.Cluster.Image
 		if pinned := t.Pinned[docker.Host]; pinned != "" && os.Getenv(topology.UpgradeVariable) != "1" {
 			// If the pinned image no longer exists, the deployment reports that later.
@@ -92,10 +94,16 @@ func (t ImageTest) images(ctx context.Context) (images, fingerprints []string, e
 		}
 		fingerprint, err := docker.ImageFingerprint(ctx, image)
 		if err != nil {
-			return nil, nil, fmt.Errorf("%w%s", err, OnHost(docker.Host))
+			return engineImage{}, fmt.Errorf("%w%s", err, OnHost(docker.Host))
 		}
-		images = append(images, image)
-		fingerprints = append(fingerprints, fingerprint)
+		return engineImage{image, fingerprint}, nil
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, image := range found {
+		images = append(images, image.reference)
+		fingerprints = append(fingerprints, image.fingerprint)
 	}
 	slices.Sort(fingerprints)
 	return images, slices.Compact(fingerprints), nil

@@ -134,7 +134,7 @@ func exerciseContainer(t *testing.T, docker *Client) {
 // the local engine.
 func hostOverSSH(t *testing.T, _ *Client) topology.Host {
 	dir := t.TempDir()
-	script := "#!/bin/sh\nexec docker system dial-stdio\n"
+	script := "#!/bin/sh\n[ \"$1\" != -G ] && exec docker system dial-stdio\n"
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "ssh"), []byte(script), 0o700))
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	return topology.Host{Name: "h1", Engine: "ssh://operator@elsewhere"}

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/docker/cli/cli/connhelper"
 	"github.com/moby/moby/api/types/system"
 	"github.com/moby/moby/client"
 
@@ -64,11 +63,11 @@ func newClient(host topology.Host) (*client.Client, error) {
 	case host.Engine == "":
 		opts = append(opts, client.FromEnv)
 	case strings.HasPrefix(host.Engine, sshScheme):
-		ssh, err := connhelper.GetConnectionHelperWithSSHOpts(host.Engine, host.SSHOptions)
+		sshOpts, err := sshClientOptions(host)
 		if err != nil {
 			return nil, err
 		}
-		opts = append(opts, client.WithHost(ssh.Host), client.WithDialContext(ssh.Dialer))
+		opts = append(opts, sshOpts...)
 	case host.Name == "":
 		opts = append(opts, client.FromEnv, client.WithHost(host.Engine))
 	default:

@@ -34,6 +34,33 @@ var ErrNoNodeAnswers = errors.New("no node answers")
 // no queues.
 func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail) (plan.State, error) {
 	o := newOutside(r)
+	state, sources := o.nodesFromProbes(ctx, probes)
+	err := ErrNoNodeAnswers
+	for _, source := range sources {
+		s := &scan{Observer: o, source: string(source.Name), state: &state, quick: detail == Quick}
+		state.Queues, err = s.queuesWithCounts(ctx)
+		if err != nil {
+			continue
+		}
+		state.QueuesKnown = true
+		if detail == Full {
+			s.readAlarms(ctx)
+			s.readLostReplicas(ctx)
+		}
+		break
+	}
+	return state, err
+}
+
+// NodesFromOutside is like [FromOutside], but returns only the nodes.
+func NodesFromOutside(ctx context.Context, r RabbitMQ, probes []Probe) []plan.Node {
+	state, _ := newOutside(r).nodesFromProbes(ctx, probes)
+	return state.Nodes
+}
+
+// nodesFromProbes returns a state that contains only the nodes and the ID of their cluster. It also returns
+// the nodes that can be queried about that cluster, with the best source first.
+func (o *Observer) nodesFromProbes(ctx context.Context, probes []Probe) (plan.State, []*probedNode) {
 	all := make([]*probedNode, len(probes))
 	for i, p := range probes {
 		all[i] = interpret(p)
@@ -70,22 +97,7 @@ func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail)
 	}
 	o.classify(ctx, state.ClusterID, all, members)
 	state.Nodes = nodesOf(all)
-
-	err := ErrNoNodeAnswers
-	for _, source := range sources {
-		s := &scan{Observer: o, source: string(source.Name), state: &state, quick: detail == Quick}
-		state.Queues, err = s.queuesWithCounts(ctx)
-		if err != nil {
-			continue
-		}
-		state.QueuesKnown = true
-		if detail == Full {
-			s.readAlarms(ctx)
-			s.readLostReplicas(ctx)
-		}
-		break
-	}
-	return state, err
+	return state, sources
 }
 
 // countAgreeing returns the number of nodes that report the given set of members.

@@ -28,3 +28,16 @@ func All[T any](elements []T, do func(T) error) error {
 	wg.Wait()
 	return errors.Join(errs...)
 }
+
+// Map calls get concurrently for every element, and returns the results in the order of the elements. Like
+// [All], it joins the errors of all calls.
+func Map[T, R any](elements []T, get func(T) (R, error)) ([]R, error) {
+	results := make([]R, len(elements))
+	errs := make([]error, len(elements))
+	var wg sync.WaitGroup
+	for i, element := range elements {
+		wg.Go(func() { results[i], errs[i] = get(element) })
+	}
+	wg.Wait()
+	return results, errors.Join(errs...)
+}

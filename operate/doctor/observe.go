@@ -43,12 +43,23 @@ func observeStatus(
 		DisabledFeatures: c.Outputs().SelfTest.Failures,
 	}
 
+	// Each node is observed both through its Docker engine and through its management API.
+	containers := make([]nodeContainer, len(c.Nodes()))
 	probes := make([]observe.Probe, len(c.Nodes()))
 	nonce := rand.Text()
 	group, groupCtx := errgroup.WithContext(ctx)
+	var apiRequests sync.WaitGroup
 	for i, node := range c.Nodes() {
+		apiCtx, cancelAPI := context.WithCancel(groupCtx)
+		apiRequests.Go(func() {
+			defer cancelAPI()
+			status.Nodes[i], probes[i] = queryNode(apiCtx, c, node)
+		})
 		group.Go(func() (err error) {
-			status.Nodes[i], probes[i], err = observeNode(groupCtx, c, node, nonce)
+			containers[i], err = observeContainer(groupCtx, c, node, nonce)
+			if containers[i].State != stateRunning {
+				cancelAPI() // A paused node would never respond.
+			}
 			return err
 		})
 	}
@@ -67,28 +78,63 @@ func observeStatus(
 		status.Sidecars, err = observeSidecars(groupCtx, c)
 		return err
 	})
+
+	// If every node has responded, the engines cannot add anything that affects the view of the queues. The
+	// queues are then read without waiting for the engines, because logging in to a remote engine is slow.
+	apiRequests.Wait()
+	var contents *clusterContents
+	if len(status.respondingNodes()) == len(status.Nodes) {
+		contents = readContents(groupCtx, c, status.respondingNodes(), probes, detail, withPublishers)
+	}
 	if err := group.Wait(); err != nil {
 		return Status{}, fmt.Errorf("observing the cluster: %w", err)
 	}
 	status.LoadBalancer = status.LoadBalancers[0]
-
-	var connections map[string]int
-	var wg sync.WaitGroup
-	responding := status.respondingNodes()
-	// If the connections cannot be listed, they are counted as zero.
-	wg.Go(func() { connections, _ = countConnections(ctx, c, responding, "") })
-	if withPublishers && len(responding) > 0 {
-		wg.Go(func() { status.Publishers = observePublishers(ctx, c, responding[0]) })
+	for i, container := range containers {
+		container.addTo(&status.Nodes[i], &probes[i])
 	}
-	status.setState(observe.FromOutside(ctx, c.RabbitMQ(), probes, detail))
-	wg.Wait()
+	if contents == nil {
+		contents = readContents(ctx, c, status.respondingNodes(), probes, detail, withPublishers)
+	} else {
+		contents.state.Nodes = observe.NodesFromOutside(ctx, c.RabbitMQ(), probes)
+	}
+
+	status.setState(contents.state, contents.queuesErr)
+	status.Publishers = contents.publishers
 	for i, n := range status.Nodes {
-		status.Nodes[i].Connections = connections[n.NodeName]
+		status.Nodes[i].Connections = contents.connections[n.NodeName]
 	}
 	if err := ctx.Err(); err != nil {
 		return Status{}, fmt.Errorf("observing the cluster: %w", context.Cause(ctx))
 	}
 	return status, nil
+}
+
+// clusterContents describes the queues and the clients of a cluster.
+type clusterContents struct {
+	// state contains no queues if queuesErr is set.
+	state     plan.State
+	queuesErr error
+	// connections maps the Erlang name of each node to its number of AMQP connections.
+	connections map[string]int
+	publishers  Publishers
+}
+
+// readContents queries the responding nodes for the cluster's queues and clients.
+func readContents(
+	ctx context.Context, c *cluster.Cluster, responding []topology.NodeOutput, probes []observe.Probe,
+	detail observe.Detail, withPublishers bool,
+) *clusterContents {
+	var contents clusterContents
+	var wg sync.WaitGroup
+	// If the connections cannot be listed, they are counted as zero.
+	wg.Go(func() { contents.connections, _ = countConnections(ctx, c, responding, "") })
+	if withPublishers && len(responding) > 0 {
+		wg.Go(func() { contents.publishers = observePublishers(ctx, c, responding[0]) })
+	}
+	contents.state, contents.queuesErr = observe.FromOutside(ctx, c.RabbitMQ(), probes, detail)
+	wg.Wait()
+	return &contents
 }
 
 func observeLoadBalancer(
@@ -113,54 +159,85 @@ func observeLoadBalancer(
 	return status, nil
 }
 
-// observeNode probes a node through its Docker engine, and queries the node's own management API for its
-// view of itself and its peers. nonce is the salt for the digest of the node's Erlang cookie.
-func observeNode(
-	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string,
-) (NodeStatus, observe.Probe, error) {
-	condition, err := c.Condition(ctx, node.Container)
-	status := NodeStatus{
-		NodeOutput: node, State: string(condition.State),
-		DataMissing: condition.ExitCode == topology.ExitDataMissing,
-	}
+// queryNode queries a node's own management API for its view of itself and its peers. The results lack what
+// [nodeContainer.addTo] adds. Until then, a node that responds is assumed to be serving.
+func queryNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (NodeStatus, observe.Probe) {
+	status := NodeStatus{NodeOutput: node}
 	probe := observe.Probe{Name: plan.NodeName(node.NodeName)}
-	if err != nil || status.State != stateRunning {
-		status.Error = "container " + status.State
-		if err == nil && condition.State == cluster.StateMissing {
-			var hasVolume bool
-			hasVolume, err = c.DockerOn(node.Host).HasVolume(ctx, node.Container+topology.VolumeSuffix)
-			status.VolumeMissing = !hasVolume
-		}
-		return status, probe, err
-	}
-
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		if output, err := runProbe(ctx, c, node, nonce); err == nil {
-			status.CookieDigest = parseProbe(output, &probe)
-			return
-		}
-		// The probe can fail just because the engine is busy. Fall back to connecting as a client would. A node
-		// that serves clients has both a running Erlang VM and an AMQP listener.
-		serves := c.Serves(ctx, node)
-		probe.VM = serves
-		probe.AMQP = serves
-		status.probeFailed = true
-	})
 	overview, err := c.RabbitMQ().Overview(ctx, node.NodeName)
-	wg.Wait()
-	status.VMListening = probe.VM
-	status.AMQP = probe.AMQP
-	status.WithoutQueues = probe.AMQP && probe.QueuesStopped()
 	if err != nil {
 		status.Error = err.Error()
 		status.LoginRejected = rabbitmq.IsUnauthorized(err)
-		return status, probe, nil
+		return status, probe
 	}
+	probe.VM = true
+	probe.AMQP = true
 	probe.Identity = &overview.Identity
 	probe.Members = overview.Members
 	status.setOverview(overview)
-	return status, probe, nil
+	return status, probe
+}
+
+// nodeContainer contains what a Docker engine reveals about a node.
+type nodeContainer struct {
+	cluster.Condition
+	volumeMissing bool
+	// probe and cookieDigest are the results of runProbe. They are only set for a running container.
+	probe        observe.Probe
+	cookieDigest string
+	probeFailed  bool
+}
+
+// observeContainer observes a node through its Docker engine. nonce is the salt for the digest of the node's
+// Erlang cookie.
+func observeContainer(
+	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string,
+) (nodeContainer, error) {
+	condition, err := c.Condition(ctx, node.Container)
+	if err != nil {
+		return nodeContainer{}, err
+	}
+	container := nodeContainer{Condition: condition}
+	if condition.State == cluster.StateMissing {
+		hasVolume, err := c.DockerOn(node.Host).HasVolume(ctx, node.Container+topology.VolumeSuffix)
+		container.volumeMissing = !hasVolume
+		return container, err
+	}
+	if condition.State != stateRunning {
+		return container, nil
+	}
+
+	if output, err := runProbe(ctx, c, node, nonce); err == nil {
+		container.cookieDigest = parseProbe(output, &container.probe)
+		return container, nil
+	}
+	// The probe can fail just because the engine is busy. Fall back to connecting as a client would. A node
+	// that serves clients has both a running Erlang VM and an AMQP listener.
+	serves := c.Serves(ctx, node)
+	container.probe.VM = serves
+	container.probe.AMQP = serves
+	container.probeFailed = true
+	return container, nil
+}
+
+// addTo completes the results of queryNode. It discards them unless the container is running.
+func (c nodeContainer) addTo(status *NodeStatus, probe *observe.Probe) {
+	if c.State != stateRunning {
+		*status = NodeStatus{NodeOutput: status.NodeOutput, Error: "container " + string(c.State)}
+		*probe = observe.Probe{Name: probe.Name}
+	}
+	probe.VM = c.probe.VM
+	probe.AMQP = c.probe.AMQP
+	probe.Agent = c.probe.Agent
+
+	status.State = string(c.State)
+	status.DataMissing = c.ExitCode == topology.ExitDataMissing
+	status.VolumeMissing = c.volumeMissing
+	status.CookieDigest = c.cookieDigest
+	status.probeFailed = c.probeFailed
+	status.VMListening = probe.VM
+	status.AMQP = probe.AMQP
+	status.WithoutQueues = probe.AMQP && probe.QueuesStopped()
 }
 
 // setOverview fills in the fields that come from the node's management API.

@@ -1,0 +1,72 @@
+package engine
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/docker/cli/cli/connhelper/ssh"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// socketFor calls controlSocket with the real ssh command, but without its configuration files.
+func socketFor(t *testing.T, parent, engine string, options ...string) string {
+	t.Helper()
+	if _, err := exec.LookPath("ssh"); err != nil {
+		t.Skip("ssh is not installed")
+	}
+	destination, err := ssh.ParseURL(engine)
+	require.NoError(t, err)
+	return controlSocket(parent, destination, append(options, "-F", "none"))
+}
+
+func TestOnlyConnectionsToTheSameHostShareALogin(t *testing.T) {
+	parent := t.TempDir()
+	socket := socketFor(t, parent, "ssh://root@192.0.2.1")
+	require.NotEmpty(t, socket)
+	assert.Equal(t, socket, socketFor(t, parent, "ssh://root@192.0.2.1"))
+
+	assert.NotEqual(t, socket, socketFor(t, parent, "ssh://root@192.0.2.2"))
+	assert.NotEqual(t, socket, socketFor(t, parent, "ssh://root@192.0.2.1:2222"))
+	assert.NotEqual(t, socket, socketFor(t, parent, "ssh://operator@192.0.2.1"))
+	assert.NotEqual(t, socket, socketFor(t, parent, "ssh://root@192.0.2.1", "-J", "bastion"))
+}
+
+func TestALoginIsOnlySharedForAShortTime(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "socket")
+	require.NoError(t, os.WriteFile(socket, nil, 0o600))
+	expireLogin(socket)
+	assert.FileExists(t, socket)
+
+	loggedIn := time.Now().Add(-sharingPeriod - time.Second)
+	require.NoError(t, os.Chtimes(socket, loggedIn, loggedIn))
+	expireLogin(socket)
+	assert.NoFileExists(t, socket)
+}
+
+func TestTheUsersOwnSSHSettingsTakePrecedence(t *testing.T) {
+	assert.Empty(t, socketFor(t, t.TempDir(), "ssh://root@192.0.2.1", "-o", "ControlPath=/tmp/mine"))
+
+	optOut := []string{"-G", "-F", "none", "-o", "ControlPath=none"}
+	args := slices.Concat(optOut, sharingOptions("/tmp/socket"), []string{"192.0.2.1"})
+	config, err := exec.CommandContext(t.Context(), "ssh", args...).Output()
+	require.NoError(t, err)
+	assert.NotContains(t, string(config), "/tmp/socket")
+}
+
+func TestLoginsAreNotSharedThroughAnUnsafeDirectory(t *testing.T) {
+	parent := t.TempDir()
+	directory := filepath.Dir(socketFor(t, parent, "ssh://root@192.0.2.1"))
+	require.Equal(t, parent, filepath.Dir(directory))
+
+	require.NoError(t, os.Chmod(directory, 0o777))
+	assert.Empty(t, socketFor(t, parent, "ssh://root@192.0.2.1"), "other users have access")
+
+	require.NoError(t, os.Remove(directory))
+	require.NoError(t, os.Symlink(t.TempDir(), directory))
+	assert.Empty(t, socketFor(t, parent, "ssh://root@192.0.2.1"), "the directory is a symbolic link")
+}

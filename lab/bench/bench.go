@@ -46,8 +46,8 @@ type Options struct {
 // are adjacent.
 func Comparisons(o Options) []Comparison {
 	return slices.Concat(throughputComparisons(), outages(), []Comparison{
-		falseAlarms(), startup(), deployments(), queueTypes(), manyQueues(o), repairTimes(o.Scale),
-		statusCost(o.Scale),
+		falseAlarms(), startup(), remoteHosts(), deployments(), queueTypes(), manyQueues(o),
+		repairTimes(o.Scale), statusCost(o.Scale),
 	})
 }
 
@@ -94,15 +94,11 @@ func (b *Bench) Run(ctx context.Context, comparisons []Comparison) (Run, error) 
 // compare measures the sides of a comparison alternately, once per repetition.
 func (b *Bench) compare(ctx context.Context, c Comparison) {
 	b.run.Comparisons = append(b.run.Comparisons, Result{
-		Name: c.Name, Description: c.Description, Metrics: c.Metrics, Repetitions: b.Repetitions,
-		Load:   loadAverage(),
-		claims: c.Claims,
+		Name: c.Name, Description: c.Description, Metrics: c.Metrics,
+		Repetitions: cmp.Or(c.Repetitions, b.Repetitions), Load: loadAverage(), claims: c.Claims,
 	})
 	result := b.result()
 	began := time.Now()
-	if c.RunOnce {
-		result.Repetitions = 1
-	}
 	skipped := map[string]bool{}
 	for range result.Repetitions {
 		for _, side := range c.Sides {

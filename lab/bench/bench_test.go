@@ -191,10 +191,14 @@ func TestClaims(t *testing.T) {
 			`outage of "b, fast": at least 2.5 × a; measured 1.00 s, limit 625 ms`},
 		{Claim{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 1.5}, false,
 			`outage of "b, fast": at most 1.5 × a; measured 1.00 s, limit 375 ms`},
-		{Claim{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 2, Plus: 0.5}, true,
-			`outage of "b, fast": at most 500 ms + 2 × a; measured 1.00 s, limit 1.00 s`},
-		{Claim{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 2, Plus: 0.4}, false,
-			`outage of "b, fast": at most 400 ms + 2 × a; measured 1.00 s, limit 900 ms`},
+		{Claim{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 3, Plus: "a"}, true,
+			`outage of "b, fast": at most 3 × a + a; measured 1.00 s, limit 1.00 s`},
+		{Claim{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 2, Plus: "a"}, false,
+			`outage of "b, fast": at most 2 × a + a; measured 1.00 s, limit 750 ms`},
+		{Claim{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 2, Margin: 0.75}, true,
+			`outage of "b, fast": at most 2 × a or 750 ms more; measured 1.00 s, limit 1.00 s`},
+		{Claim{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 2, Margin: 0.1}, false,
+			`outage of "b, fast": at most 2 × a or 100 ms more; measured 1.00 s, limit 500 ms`},
 		{Claim{Row: "a", Metric: "alarms", Against: "b, fast", AtMost: 1}, true,
 			`alarms of a: at most 1 × "b, fast"; measured 0, limit 0`},
 	} {
@@ -204,6 +208,29 @@ func TestClaims(t *testing.T) {
 		assert.False(t, result.Unknown)
 	}
 	assert.True(t, Claim{Row: "c", Metric: "outage", AtMost: 1}.evaluate(r).Unknown)
+}
+
+func TestTheTargetForAKilledNodeDependsOnTheLoad(t *testing.T) {
+	for _, c := range []struct {
+		name                           string
+		warrenCPU, stockCPU, warrenGap float64
+		broken                         int
+	}{
+		{"idle and fast", 50, 50, 5, 0},
+		{"idle and only slightly faster", 50, 50, 9, 1},
+		{"busy only with Warren's settings", 90, 70, 9, 1},
+		{"busy and slightly faster", 85, 85, 9, 0},
+		{"busy and slower", 85, 85, 12, 1},
+	} {
+		comparison := manyQueues(Options{Queues: []int{2000}})
+		r := Result{Metrics: comparison.Metrics, claims: comparison.Claims}
+		r.add(Sample{Row: "Warren, queues: 2000",
+			Values: map[string]float64{baselineCPU.Name: c.warrenCPU, pauseKilled.Name: c.warrenGap}})
+		r.add(Sample{Row: "stock settings, queues: 2000",
+			Values: map[string]float64{baselineCPU.Name: c.stockCPU, pauseKilled.Name: 10}})
+		r.finalize()
+		assert.Len(t, Run{Comparisons: []Result{r}}.Broken(), c.broken, c.name)
+	}
 }
 
 func TestRatiosCompareRowsOfTheSameSize(t *testing.T) {

@@ -19,8 +19,13 @@ type Claim struct {
 	// AtLeast and AtMost are the lower and upper bound. They are in the metric's unit or, if Against is set,
 	// multiples of that row's median. AtMost only applies if AtLeast is 0.
 	AtLeast, AtMost float64
-	// Plus is a constant, in the metric's unit, that is added to a relative bound.
-	Plus float64
+	// Plus names a row whose median is added to a relative upper bound.
+	Plus string
+	// Margin is an amount, in the metric's unit, by which Row may always exceed Against, even if that is more
+	// than AtMost allows.
+	Margin float64
+	// AppliesTo reports whether the target applies to a result. If it is nil, the target always applies.
+	AppliesTo func(Result) bool
 }
 
 // ClaimResult is the outcome of checking a target against the measurements.
@@ -51,12 +56,19 @@ func (c Claim) evaluate(r Result) ClaimResult {
 	if c.Against != "" {
 		base, ok := r.median(c.Against, c.Metric)
 		measured = measured && ok
-		limit = bound*base + c.Plus
+		limit = bound * base
 		boundText = fmt.Sprintf("%g × %s", bound, quoteIfNeeded(c.Against))
-		limitText = ", limit " + format(limit, unit)
-		if c.Plus != 0 {
-			boundText = format(c.Plus, unit) + " + " + boundText
+		if c.Plus != "" {
+			addend, ok := r.median(c.Plus, c.Metric)
+			measured = measured && ok
+			limit += addend
+			boundText += " + " + quoteIfNeeded(c.Plus)
 		}
+		if c.Margin != 0 {
+			limit = max(limit, base+c.Margin)
+			boundText += " or " + format(c.Margin, unit) + " more"
+		}
+		limitText = ", limit " + format(limit, unit)
 	}
 
 	text := fmt.Sprintf("%s of %s: %s %s", quoteIfNeeded(c.Metric), quoteIfNeeded(c.Row), relation, boundText)

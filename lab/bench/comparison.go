@@ -27,8 +27,9 @@ type Comparison struct {
 	Sides []Side
 	// Claims lists the performance targets that the results should meet.
 	Claims []Claim
-	// RunOnce limits a long-running comparison to a single repetition.
-	RunOnce bool
+	// Repetitions overrides [Options.Repetitions] if it is not 0. A long-running comparison sets it to 1, and a
+	// comparison of values that are close together sets it higher.
+	Repetitions int
 }
 
 // Metric is a measured quantity.

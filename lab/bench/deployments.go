@@ -15,37 +15,27 @@ import (
 // These are the row names of the deployments comparison.
 const (
 	rowNothingToDo    = "pulumi up, nothing to do"
-	rowOneRestart     = "docker restart of one node"
+	rowFourBoots      = "trial node, then docker restart of each node"
 	rowRollingRestart = "pulumi up, rolling restart of three nodes"
 )
 
-const (
-	// rollingRestartOverhead is the time, in seconds, that a rolling restart may take in addition to the node
-	// restarts. It covers starting Pulumi and the Pulumi program, and inspecting the existing resources.
-	rollingRestartOverhead = 10
-	// rollingRestartFactor is how long a rolling restart of three nodes may take, as a multiple of the time to
-	// restart one node.
-	rollingRestartFactor = 2.5
-	// deploymentRate is the number of messages per second that each producer publishes during a deployment.
-	deploymentRate = 25
-)
+// deploymentRate is the number of messages per second that each producer publishes during a deployment.
+const deploymentRate = 25
 
-// deployments measures how long it takes to redeploy a running cluster under traffic. The baseline, a
-// restart of a single node, counts as complete when all the node's replicas are online again. A rolling
-// restart waits for the same condition.
+// deployments measures how long it takes to redeploy a running cluster under traffic. A rolling restart
+// cannot be faster than the boots and stops that it consists of, so those are the baseline.
 func deployments() Comparison {
 	return Comparison{
 		Name: "deployments",
 		Description: "Duration of two deployments of a running cluster under traffic: one without changes, and " +
-			"one that changes a setting on all nodes. The baseline is the time to restart one node and bring its " +
-			"replicas back online.",
+			"one that changes a setting on all nodes. The baseline boots and stops the trial node, and then " +
+			"restarts each node and waits until its replicas are online.",
 		Metrics: []Metric{
 			{Name: "time", Unit: Seconds}, {Name: "longest gap in confirms", Unit: Seconds},
 		},
 		Sides: []Side{{Name: sideWarren, Measure: measureDeployments}},
 		Claims: []Claim{
-			{Row: rowRollingRestart, Metric: "time", Against: rowOneRestart, AtMost: rollingRestartFactor,
-				Plus: rollingRestartOverhead},
+			{Row: rowRollingRestart, Metric: "time", Against: rowFourBoots, AtMost: 1.15, Plus: rowNothingToDo},
 		},
 	}
 }
@@ -55,22 +45,40 @@ func measureDeployments(ctx context.Context, b *Bench) error {
 	if err != nil {
 		return err
 	}
-	c := s.cluster
-	restart := func(ctx context.Context) error {
-		if err := c.Restart(ctx, c.Nodes()[0].Container, time.Minute); err != nil {
-			return err
-		}
-		return waitRecovered(ctx, c)
-	}
 	for _, d := range []struct {
 		row string
 		do  func(context.Context) error
-	}{{rowNothingToDo, s.up}, {rowOneRestart, restart}, {rowRollingRestart, s.rollingRestart}} {
-		values, err := measureUnderTraffic(ctx, c, d.do)
+	}{{rowFourBoots, s.restartByHand}, {rowNothingToDo, s.up}, {rowRollingRestart, s.rollingRestart}} {
+		values, err := measureUnderTraffic(ctx, s.cluster, d.do)
 		if err != nil {
 			return fmt.Errorf("%s: %w", d.row, err)
 		}
 		b.record(Sample{Row: d.row, Values: values})
+	}
+	return nil
+}
+
+// restartByHand performs the boots and stops of a rolling restart through the Docker API. It runs the trial
+// node until it exits, and then restarts each node and waits until the cluster has recovered.
+func (s *scratchStack) restartByHand(ctx context.Context) error {
+	c := s.cluster
+	trial := (&topology.Cluster{Stack: scratchName}).TrialContainerName()
+	if err := c.Start(ctx, trial); err != nil {
+		return err
+	}
+	if err := waitForJob(ctx, c.Docker(), trial, trial); err != nil {
+		return err
+	}
+	for _, node := range c.Nodes() {
+		if err := c.Restart(ctx, node.Container, time.Minute); err != nil {
+			return err
+		}
+		if err := c.AwaitServing(ctx, node); err != nil {
+			return err
+		}
+		if err := waitRecovered(ctx, c); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -44,9 +44,9 @@ func falseAlarms() Comparison {
 		Description: "Failures detected although nothing has failed. Both clusters are put under the same " +
 			"stress at the same time: full load on all cores, long garbage collections, round trips of 200 ms, and " +
 			"nodes that freeze for 2 s.",
-		Metrics: metrics,
-		Sides:   []Side{{Name: "Warren and stock", Measure: watchForAlarms}},
-		RunOnce: true,
+		Metrics:     metrics,
+		Sides:       []Side{{Name: "Warren and stock", Measure: watchForAlarms}},
+		Repetitions: 1,
 	}
 	for _, m := range metrics {
 		// For each metric, Warren must have at most as many false alarms as the stock cluster.

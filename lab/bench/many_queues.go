@@ -34,9 +34,11 @@ const (
 	// maxKills is the number of times that a node is killed at each queue count, unless the user requests
 	// fewer repetitions.
 	maxKills = 3
-	// ordinaryQueueCount is the largest number of queues at which Warren's settings must fail over faster than
-	// RabbitMQ's default (stock) settings, however busy the machine is.
+	// ordinaryQueueCount is the largest number of queues that is measured however busy the machine is.
 	ordinaryQueueCount = 2000
+	// busyCPUPercent is the CPU utilization without a fault below which Warren's settings must fail over clearly
+	// faster than RabbitMQ's default (stock) settings. On a busier machine, the elections wait for the CPU.
+	busyCPUPercent = 80
 	// saturatedCPUPercent is the CPU utilization at which a queue count above ordinaryQueueCount is considered
 	// too large for the machine.
 	saturatedCPUPercent = 90
@@ -57,8 +59,8 @@ func manyQueues(o Options) Comparison {
 			"single queue.",
 		Metrics: []Metric{pauseKilled, pauseRejoining, pauseIsolated, pauseFrozen, pauseRolling,
 			termsPer100Leaders, baselineCPU, lostMessages},
-		Sides:   []Side{{Name: sideWarren, Measure: warren.measure}, {Name: sideStock, Measure: stock.measure}},
-		RunOnce: true,
+		Sides:       []Side{{Name: sideWarren, Measure: warren.measure}, {Name: sideStock, Measure: stock.measure}},
+		Repetitions: 1,
 	}
 	for _, n := range queueCounts {
 		// atMost adds the claim that metric m with Warren's settings is at most ratio times its value with stock
@@ -67,16 +69,14 @@ func manyQueues(o Options) Comparison {
 			c.Claims = append(c.Claims,
 				Claim{Row: warren.row(n), Metric: m.Name, Against: stock.row(n), AtMost: ratio})
 		}
-		switch {
-		case n == 1:
+		if n == 1 {
 			atMost(pauseKilled, 0.5)
-		case n <= ordinaryQueueCount:
-			atMost(pauseKilled, 0.6)
-		default:
-			atMost(pauseKilled, 1.1)
-		}
-		if n > 1 {
-			for _, m := range []Metric{pauseRejoining, pauseIsolated, pauseFrozen, pauseRolling} {
+		} else {
+			c.Claims = append(c.Claims, Claim{
+				Row: warren.row(n), Metric: pauseKilled.Name, Against: stock.row(n), AtMost: 0.6,
+				AppliesTo: hasSpareCPU(warren.row(n), stock.row(n)),
+			})
+			for _, m := range []Metric{pauseKilled, pauseRejoining, pauseIsolated, pauseFrozen, pauseRolling} {
 				atMost(m, 1.1)
 			}
 		}
@@ -86,6 +86,18 @@ func manyQueues(o Options) Comparison {
 			Claim{Row: warren.row(n), Metric: lostMessages.Name})
 	}
 	return c
+}
+
+// hasSpareCPU returns a function that reports whether the machine was less than busyCPUPercent busy without a
+// fault, in any of the given rows. One row is enough, so that Warren cannot escape a target by using more CPU
+// than stock settings.
+func hasSpareCPU(rows ...string) func(Result) bool {
+	return func(r Result) bool {
+		return slices.ContainsFunc(rows, func(row string) bool {
+			percent, measured := r.median(row, baselineCPU.Name)
+			return measured && percent < busyCPUPercent
+		})
+	}
 }
 
 // failoverSide measures one failure detection setting. It deploys its own stack, and adds queues to that

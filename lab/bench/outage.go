@@ -74,9 +74,13 @@ func outages() []Comparison {
 	}
 	rolling := outageComparison("rolling-restart", "Every node is restarted gracefully, one after the other.",
 		outageClaims(1, 1)...)
-	rolling.Claims = append(rolling.Claims,
-		Claim{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: 1},
-		Claim{Row: rowWarren, Metric: "confirms, load balancer", Against: rowStock, AtMost: 1})
+	// With one queue, both sides pause only for the client's reconnection, which takes about 0.1 s. It takes
+	// many repetitions to tell such short pauses apart.
+	rolling.Repetitions = 9
+	for _, metric := range []string{"confirms, any node", "confirms, load balancer"} {
+		rolling.Claims = append(rolling.Claims,
+			Claim{Row: rowWarren, Metric: metric, Against: rowStock, AtMost: 1.1, Margin: 0.05})
+	}
 	return []Comparison{
 		leaderKilled,
 		isolated,

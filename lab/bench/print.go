@@ -13,6 +13,13 @@ import (
 func (r Run) PrintSummary(w io.Writer) error {
 	fmt.Fprintf(w, "\n%s\nRabbitMQ %s, stack %s, %s, took %s\n", r.Machine, r.Series, r.Stack,
 		r.Started.Format("2006-01-02 15:04 MST"), report.Duration(r.Took))
+	for _, c := range r.Comparisons {
+		for _, claim := range c.Claims {
+			if claim.Unknown {
+				fmt.Fprintf(w, "Not checked: %s\n", claim.Text)
+			}
+		}
+	}
 	broken := r.Broken()
 	if len(broken) == 0 {
 		_, err := fmt.Fprintln(w, "\nAll measured targets were met.")

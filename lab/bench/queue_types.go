@@ -49,7 +49,7 @@ func queueTypes() Comparison {
 			{Row: "quorum, 4.3", Metric: diskLossPercent.Name},
 			{Row: "stream, 4.3", Metric: diskLossPercent.Name},
 		},
-		RunOnce: true,
+		Repetitions: 1,
 	}
 }
 

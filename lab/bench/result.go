@@ -97,7 +97,9 @@ func (r *Result) finalize() {
 	}
 	r.Claims = nil
 	for _, c := range r.claims {
-		r.Claims = append(r.Claims, c.evaluate(*r))
+		if c.AppliesTo == nil || c.AppliesTo(*r) {
+			r.Claims = append(r.Claims, c.evaluate(*r))
+		}
 	}
 }
 

@@ -42,7 +42,7 @@ func repairTimes(scale float64) Comparison {
 			"all replicas and clients are back.",
 		Metrics: []Metric{peakMemory, timeToFill, timeToRecoverFromKill, timeToRestartAll, timeToReplaceVolume,
 			lostMessages},
-		RunOnce: true,
+		Repetitions: 1,
 	}
 	add := func(side string, data clusterContents) {
 		c.Sides = append(c.Sides, Side{Name: side, Measure: func(ctx context.Context, b *Bench) error {
@@ -155,7 +155,7 @@ func statusCost(scale float64) Comparison {
 			{Row: rowStatus, Metric: timeToList.Name, Against: rowListing, AtMost: 2},
 			{Row: rowStatus, Metric: agentMemory.Name, AtMost: 100 << 20},
 		},
-		RunOnce: true,
+		Repetitions: 1,
 	}
 }
 

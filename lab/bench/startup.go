@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,11 +12,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 	moby "github.com/moby/moby/client"
+	"go.yaml.in/yaml/v3"
 
 	"warren/infra/deploy"
 	"warren/internal/engine"
@@ -56,14 +59,12 @@ func measureStartup(ctx context.Context, b *Bench) error {
 	if err != nil {
 		return err
 	}
+	defer b.cleanUp(ctx, warren.remove)
 	docker, err := engine.Connect(topology.Host{})
 	if err != nil {
 		return err
 	}
 	defer docker.Close()
-	defer b.cleanUp(ctx, func(ctx context.Context) error {
-		return errors.Join(docker.RemoveStack(ctx, scratchName), os.RemoveAll(warren.dir))
-	})
 
 	measure := func(row string, operation func() error) error {
 		began := time.Now()
@@ -109,22 +110,22 @@ func measureStartup(ctx context.Context, b *Bench) error {
 type installation struct{ dir, binary string }
 
 // newInstallation creates an installation in a temporary directory, with the scratch stack's settings from
-// the repository. It uses the binary that the environment variable WARREN_PROGRAM names, such as a released
-// binary, or otherwise the repository's bin/warren.
-func newInstallation(ctx context.Context) (w installation, err error) {
+// the repository. If any hosts are given, the stack runs on them. The installation uses the binary that the
+// environment variable WARREN_PROGRAM names, such as a released binary, or otherwise the repository's
+// bin/warren.
+func newInstallation(ctx context.Context, hosts ...topology.Host) (w installation, err error) {
 	root, _, err := deploy.Activate(ctx, ".", io.Discard)
 	if err != nil {
 		return w, err
 	}
 	w.binary = cmp.Or(os.Getenv(project.ProgramVariable), filepath.Join(root, "bin", "warren"))
-	settings, err := os.ReadFile(filepath.Join(root, project.StackFile(scratchName)))
+	settings, err := installationSettings(root, hosts)
 	if err != nil {
 		return w, err
 	}
 	if w.dir, err = os.MkdirTemp("", "warren-"); err != nil {
 		return w, err
 	}
-	settings = append(settings, "  warren:application: app.yaml\n"...)
 	file := filepath.Join(w.dir, project.StackFile(scratchName))
 	if err := w.run(ctx, "init", scratchName); err != nil {
 		return w, err
@@ -135,13 +136,46 @@ func newInstallation(ctx context.Context) (w installation, err error) {
 	return w, w.run(ctx, "images")
 }
 
+// installationSettings returns the contents of an installation's stack file. root is the repository.
+func installationSettings(root string, hosts []topology.Host) ([]byte, error) {
+	text, err := os.ReadFile(filepath.Join(root, project.StackFile(scratchName)))
+	if err != nil {
+		return nil, err
+	}
+	var file map[string]map[string]any
+	if err := yaml.Unmarshal(text, &file); err != nil {
+		return nil, fmt.Errorf("reading %s: %w", project.StackFile(scratchName), err)
+	}
+	config := file["config"]
+	config["warren:application"] = "app.yaml"
+	if len(hosts) > 0 {
+		config["warren:hosts"] = hosts
+		delete(config, "warren:ports") // Each host has its own address, and uses the standard ports.
+	}
+	return json.Marshal(file) // JSON is valid YAML.
+}
+
 func (w installation) run(ctx context.Context, args ...string) error {
 	command := exec.CommandContext(ctx, w.binary, args...)
 	command.Dir = w.dir
+	// In a new session, the command cannot reuse the SSH logins of the previous command. It also does not receive
+	// a Ctrl-C from the terminal, so the interrupt is forwarded.
+	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	command.Cancel = func() error { return syscall.Kill(-command.Process.Pid, syscall.SIGINT) }
 	if output, err := command.CombinedOutput(); err != nil {
 		return fmt.Errorf("warren %s: %w\n%s", args[0], err, output)
 	}
 	return nil
+}
+
+// remove deletes the installation's directory, and its stack from this machine's engine.
+func (w installation) remove(ctx context.Context) error {
+	docker, err := engine.Connect(topology.Host{})
+	if err != nil {
+		return err
+	}
+	defer docker.Close()
+	return errors.Join(docker.RemoveStack(ctx, scratchName), os.RemoveAll(w.dir))
 }
 
 // containerCopy contains everything needed to recreate a container.

@@ -28,10 +28,9 @@ const (
 )
 
 // inheritedSettings lists the daemon.json settings that the engine of a simulated host copies from the
-// engine of the real machine, because they depend on the machine's kernel, file systems and network.
-var inheritedSettings = []string{
-	"storage-driver", "storage-opts", "mtu", "registry-mirrors", "insecure-registries",
-}
+// engine of the real machine, because they depend on the machine's network. The storage driver is not copied,
+// because an engine chooses the fastest driver that works.
+var inheritedSettings = []string{"mtu", "registry-mirrors", "insecure-registries"}
 
 func (h Host) startEngine(ctx context.Context) error {
 	configPath := filepath.Join(h.stateDir(), "daemon.json")
@@ -92,10 +91,6 @@ func (h Host) addDockerSettings(settings map[string]any) {
 		settings["registry-mirrors"] = []string{"http://" + registry}
 		settings["insecure-registries"] = []string{registry}
 		settings["features"] = map[string]bool{"containerd-snapshotter": h.Docker.ContainerdStore}
-	}
-	if h.Docker.ContainerdStore {
-		delete(settings, "storage-driver")
-		delete(settings, "storage-opts")
 	}
 	if h.Docker.IPv6 {
 		settings["default-network-opts"] = map[string]any{

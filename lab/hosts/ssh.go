@@ -11,6 +11,9 @@ import (
 // sshd is the path of the SSH server on Debian. sshd must be started with its absolute path.
 const sshd = "/usr/sbin/sshd"
 
+// sshPort is the port of the hosts' SSH servers.
+const sshPort = 22
+
 // hasSSH reports whether OpenSSH is installed, so that hosts can run SSH servers.
 func hasSSH() bool {
 	_, err := exec.LookPath("ssh-keygen")
@@ -58,30 +61,31 @@ func (l *Lab) SSHOptions() []string {
 }
 
 // startSSH starts the host's SSH server, which only accepts root logins with the lab's key. In an SSH
-// session, DOCKER_HOST points to the host's own engine.
+// session, DOCKER_HOST points to the host's own engine. HOME points to a directory of the host, so that the shell
+// does not run the startup files of this machine's root user, which can take longer than the command itself.
 func (h Host) startSSH(ctx context.Context) error {
 	// sshd requires this directory, which is normally created when the system's SSH service starts.
 	if err := os.MkdirAll("/run/sshd", 0o755); err != nil {
 		return err
 	}
 	labDir := filepath.Join(stateRoot, h.lab)
-	settings := fmt.Sprintf(`ListenAddress %s:22
+	settings := fmt.Sprintf(`ListenAddress %s:%d
 HostKey %s
 AuthorizedKeysFile %s
 PidFile %s
-SetEnv DOCKER_HOST=%s
+SetEnv DOCKER_HOST=%s HOME=%s
 PermitRootLogin prohibit-password
 PasswordAuthentication no
 KbdInteractiveAuthentication no
 UsePAM no
 PrintMotd no
 `,
-		h.Address, filepath.Join(labDir, "host-key"), filepath.Join(labDir, "key.pub"),
-		filepath.Join(h.runDir(), "sshd.pid"), h.Engine)
+		h.Address, sshPort, filepath.Join(labDir, "host-key"), filepath.Join(labDir, "key.pub"),
+		filepath.Join(h.runDir(), "sshd.pid"), h.Engine, h.runDir())
 	file := filepath.Join(h.stateDir(), "sshd_config")
 	if err := os.WriteFile(file, []byte(settings), 0o600); err != nil {
 		return err
 	}
-	checkListening := func(ctx context.Context) error { return h.Dial(ctx, 22) }
+	checkListening := func(ctx context.Context) error { return h.Dial(ctx, sshPort) }
 	return h.startDaemon(ctx, checkListening, sshd, "-D", "-e", "-f", file)
 }

@@ -47,6 +47,8 @@ const (
 // healthy three-node cluster, and must preserve the messages that were confirmed before it. You can
 // therefore select steps with -run, but always include the first step, which upgrades the cluster. Stacks
 // with several hosts are tested in test/hosts, and operations under traffic in test/daytwo.
+//
+//cluster:long
 func TestRunbooks(t *testing.T) {
 	// Warren has no images for two consecutive release series. The older image is therefore the default image,
 	// patched to report version 4.2. That tests Warren's part of an upgrade, but not RabbitMQ's.

@@ -39,9 +39,7 @@ import (
 const notificationTimeout = 2 * time.Minute
 
 // This test checks that an alert reaches its receiver, and that a broken alert rule fails a scenario. Both
-// checks share one stack.
-//
-//cluster:long
+// checks share one stack. With -short, the test omits the second check.
 func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:monitoring": true})
 	out := s.MustUp()
@@ -84,6 +82,10 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 		assert.Equal(t, string(monitoring.Critical), severity)
 	case <-time.After(notificationTimeout):
 		t.Error("the receiver was not notified")
+	}
+
+	if testing.Short() {
+		return
 	}
 
 	t.Log("the same scenario fails if the rule in the running Prometheus is broken")
@@ -148,19 +150,16 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 		require.NoError(t, err)
 	}
 	var rows strings.Builder
-	needsFiveNodes := func(f fault.Fault) bool { return slices.Contains(fiveNodeFaults, f.Name) }
-	if onThreeNodes := slices.DeleteFunc(slices.Clone(faults), needsFiveNodes); len(onThreeNodes) > 0 {
+	onThreeNodes := slices.DeleteFunc(slices.Clone(faults), livetest.NeedsFiveNodes)
+	if len(onThreeNodes) > 0 {
 		t.Run("three nodes", func(t *testing.T) { fireAlerts(t, onThreeNodes, 3, &rows) })
 	}
-	if slices.ContainsFunc(faults, needsFiveNodes) {
-		onFiveNodes := slices.DeleteFunc(faults, func(f fault.Fault) bool { return !needsFiveNodes(f) })
+	if slices.ContainsFunc(faults, livetest.NeedsFiveNodes) {
+		onFiveNodes := slices.DeleteFunc(faults, func(f fault.Fault) bool { return !livetest.NeedsFiveNodes(f) })
 		t.Run("five nodes", func(t *testing.T) { fireAlerts(t, onFiveNodes, 5, &rows) })
 	}
 	t.Logf("| fault | alert | after | must be within |\n|---|---|---|---|\n%s", rows.String())
 }
-
-// fiveNodeFaults lists the faults that need five nodes.
-var fiveNodeFaults = []string{"majorities-ring", "minority-paused"}
 
 // fireAlerts runs faults on a new stack with the given number of nodes. For each alert, it writes a row of
 // the table in docs/monitoring.md to rows.

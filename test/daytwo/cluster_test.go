@@ -11,7 +11,6 @@ import (
 	"encoding/pem"
 	"math/big"
 	"os/exec"
-	"path"
 	"strings"
 	"testing"
 	"time"
@@ -27,62 +26,58 @@ import (
 	"warren/verify/traffic"
 )
 
-// forEachSeries runs a test with an image of each tested RabbitMQ series. The second argument of test is
-// the image.
-func forEachSeries(t *testing.T, test func(*testing.T, string)) {
-	t.Helper()
-	for _, image := range []string{topology.DefaultImage, "warren/rabbitmq:4.0", "warren/rabbitmq:3.10"} {
-		t.Run(path.Base(image), func(t *testing.T) { test(t, image) })
-	}
+// TestRollingRestart changes a setting under traffic, which replaces the containers of all nodes one at a time.
+func TestRollingRestart(t *testing.T) {
+	s := livestack.New(t, nil)
+	testRollingRestart(t, s, openHealthy(t, s.MustUp()))
 }
 
-// TestRollingRestarts changes settings under traffic, which replaces the containers of all nodes one at a
-// time.
+// The next three tests run the operations that change a cluster's nodes on each tested release series.
+// TestRollingRestart covers the rolling restart of RabbitMQ 4.3.
 //
 //cluster:long
-func TestRollingRestarts(t *testing.T) { forEachSeries(t, testRollingRestarts) }
+func TestOperationsOnRabbitMQ43(t *testing.T) {
+	runOperations(t, topology.DefaultImage, testReplace, testScale)
+}
 
-func testRollingRestarts(t *testing.T, image string) {
+//cluster:long
+func TestOperationsOnRabbitMQ40(t *testing.T) {
+	runOperations(t, "warren/rabbitmq:4.0", testRollingRestart, testReplace, testScale)
+}
+
+//cluster:long
+func TestOperationsOnRabbitMQ310(t *testing.T) {
+	runOperations(t, "warren/rabbitmq:3.10", testRollingRestart, testReplace, testScale)
+}
+
+// operation changes a stack under traffic. It starts and ends with a healthy cluster of three nodes.
+type operation func(*testing.T, *livestack.Stack, *cluster.Cluster)
+
+// runOperations deploys a stack with an image, runs the operations on it in order, and destroys it.
+func runOperations(t *testing.T, image string, operations ...operation) {
 	s := livestack.New(t, map[string]any{"warren:image": image})
 	c := openHealthy(t, s.MustUp())
-
-	singleRestart := restartOneNode(t, c)
-	for _, change := range []struct {
-		name   string
-		config map[string]any
-	}{
-		{"another heartbeat", map[string]any{"warren:heartbeatSeconds": 30}},
-		{"another memory limit", map[string]any{"warren:memoryLimit": "640MiB"}},
-	} {
-		underTraffic(t, c, change.name, maxRestartGap, func() {
-			s.Configure(change.config)
-			// The seven replaced resources are three nodes, their three join jobs, and the trial node, which is a
-			// short-lived node that validates new settings first.
-			elapsed := requireUpReplaces(t, s, 7)
-			// The durations are only logged, because they depend on the machine. docs/benchmarks.md has
-			// measurements.
-			t.Logf("one node restarts in %.1f s; the rolling restart took %.1f s, %.2f times as long",
-				singleRestart.Seconds(), elapsed.Seconds(), elapsed.Seconds()/singleRestart.Seconds())
-		})
-		requireHealthy(t, c)
+	for _, run := range operations {
+		run(t, s, c)
 	}
+	waitForLog := followLog(t, c.Nodes()[0].Container)
+	s.Destroy()
+	assert.NotContains(t, waitForLog(), "drain rabbit@", "no node is drained when the whole stack is destroyed")
+}
+
+// testRollingRestart changes the memory limit. Docker could apply that change to all running containers at
+// once, so it is the setting that is most likely to bypass the rolling restart.
+func testRollingRestart(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
+	underTraffic(t, c, "another memory limit", maxRestartGap, func() {
+		s.Configure(map[string]any{"warren:memoryLimit": "640MiB"})
+		// The seven replaced resources are three nodes, their three join jobs, and the trial node, which is a
+		// short-lived node that validates new settings first.
+		requireUpReplaces(t, s, 7)
+	})
+	requireHealthy(t, c)
 	inspected, err := c.Inspect(t.Context(), c.Nodes()[2].Container)
 	require.NoError(t, err)
 	assert.Equal(t, int64(640<<20), inspected.HostConfig.Memory)
-	s.Destroy()
-}
-
-// restartOneNode restarts one node under traffic, and returns how long it took until all of its replicas
-// were online again.
-func restartOneNode(t *testing.T, c *cluster.Cluster) (elapsed time.Duration) {
-	t.Helper()
-	underTraffic(t, c, "one node", maxRestartGap, func() {
-		start := time.Now()
-		require.NoError(t, c.Restart(t.Context(), c.Nodes()[0].Container, time.Minute))
-		requireHealthy(t, c)
-		elapsed = time.Since(start)
-	})
-	return elapsed
 }
 
 // TestRollingRestartStopsAtAFailedNode checks that a rolling restart stops when the second node fails to
@@ -116,14 +111,8 @@ func TestRollingRestartStopsAtAFailedNode(t *testing.T) {
 	s.Destroy()
 }
 
-// TestReplace deletes a node's data under traffic, and checks that the node gets all of its replicas back.
-//
-//cluster:long
-func TestReplace(t *testing.T) { forEachSeries(t, testReplace) }
-
-func testReplace(t *testing.T, image string) {
-	s := livestack.New(t, map[string]any{"warren:image": image})
-	c := openHealthy(t, s.MustUp())
+// testReplace deletes a node's data under traffic, and checks that the node gets all of its replicas back.
+func testReplace(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
 	declareQuorumQueue(t, c, "replaced", 3)
 	underTraffic(t, c, "a node is replaced", maxRestartGap, func() {
 		removeNode(t, c, c.Nodes()[1])
@@ -131,7 +120,6 @@ func testReplace(t *testing.T, image string) {
 	})
 	requireHealthy(t, c)
 	requireReplicas(t, c, 3, "replaced")
-	s.Destroy()
 }
 
 // selfSignedCertificate returns a new self-signed certificate in PEM format.
@@ -210,14 +198,8 @@ func disabledFlags(t *testing.T, c *cluster.Cluster) []string {
 	return disabled
 }
 
-// TestScale scales a stack from three nodes to five and back. One of the nodes is dead when it is removed.
-//
-//cluster:long
-func TestScale(t *testing.T) { forEachSeries(t, testScale) }
-
-func testScale(t *testing.T, image string) {
-	s := livestack.New(t, map[string]any{"warren:image": image})
-	threeNodes := openHealthy(t, s.MustUp())
+// testScale scales a stack from three nodes to five and back. One of the nodes is dead when it is removed.
+func testScale(t *testing.T, s *livestack.Stack, threeNodes *cluster.Cluster) {
 	declareQuorumQueue(t, threeNodes, "asks-for-five", 5)
 	declareQuorumQueue(t, threeNodes, "asks-for-three", 3)
 	started := startTimes(t, threeNodes)
@@ -257,10 +239,6 @@ func testScale(t *testing.T, image string) {
 	}
 	requireNoTrace(t, s, threeNodes, "rabbit4", "rabbit5")
 	assert.Equal(t, started, startTimes(t, threeNodes), "no node that stayed was restarted")
-	waitForLog := followLog(t, threeNodes.Nodes()[0].Container)
-	s.Destroy()
-	assert.NotContains(t, waitForLog(), "drain rabbit@",
-		"no node is drained when the whole stack is destroyed")
 }
 
 // followLog starts collecting the lines that a container logs from now on, in the background. The returned

@@ -49,9 +49,9 @@ func TestEnginesRestart(t *testing.T) {
 	before := jobStartTimes()
 
 	start := time.Now()
-	injectAndCheck(t, c, restartEngines(l, "one-engine-restarted", l.Hosts[0]))
+	injectAndCheckOutages(t, c, restartEngines(l, "one-engine-restarted", l.Hosts[0]))
 	requireDrained(t, c, first, start)
-	injectAndCheck(t, c, restartEngines(l, "all-engines-restarted", l.Hosts...))
+	injectAndCheckOutages(t, c, restartEngines(l, "all-engines-restarted", l.Hosts...))
 	requireNoDiagnosis(t, c)
 	stopAndStart(t, c, c.Nodes()[1])
 

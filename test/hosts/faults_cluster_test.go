@@ -70,15 +70,30 @@ func TestFaultsOfHosts(t *testing.T) {
 	assert.Contains(t, c.Outputs().AMQPURL, "@"+address+":")
 	require.NoError(t, publishConfirmed(t.Context(), c.Outputs().AMQPURL))
 	for _, f := range faults {
-		t.Run(f.Name, func(t *testing.T) { injectAndCheck(t, c, f) })
+		t.Run(f.Name, func(t *testing.T) { injectAndCheckOutages(t, c, f) })
 	}
 	s.Destroy()
 	assert.Empty(t, leftovers(t, hosts, s.Cluster))
 }
 
-// injectAndCheck injects a fault under traffic on all paths. It requires that no message is lost, and that
-// the time without a confirm stays within a limit, which is extended on a busy machine (see recoverySteps).
-func injectAndCheck(t *testing.T, c *cluster.Cluster, f fault.Fault) {
+// TestALostHostLosesNoMessage deploys a stack that requires TLS on three hosts, and powers off the host of a
+// queue's leader under traffic. TestFaultsOfHosts also checks how long the outage lasts.
+func TestALostHostLosesNoMessage(t *testing.T) {
+	hostLost, err := fault.Find("host-lost")
+	require.NoError(t, err)
+	livestack.InstallLab(t)
+	l, hosts := newLab(t, "lost", 3)
+	require.NoError(t, l.Load(t.Context(), topology.NetworkToolsImage))
+	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil, "warren:tls": "required"})
+	c := livetest.Connect(t, s.MustUp())
+
+	injectWithoutLoss(t, c, hostLost)
+	const allowsPlainText = false
+	requireTLS(t, c, allowsPlainText)
+}
+
+// injectWithoutLoss injects a fault under traffic on all paths, and requires that no message is lost.
+func injectWithoutLoss(t *testing.T, c *cluster.Cluster, f fault.Fault) (report.Scenario, history.History) {
 	t.Helper()
 	require.NoError(t, f.Available(c))
 	// The rig provides the queue and the traffic for the scenario. Sweep deletes the queues of earlier
@@ -106,7 +121,7 @@ func injectAndCheck(t *testing.T, c *cluster.Cluster, f fault.Fault) {
 	}
 	require.Empty(t, result.Error)
 	for _, v := range result.Verdict.Violations {
-		if v.Kind != checker.OutageTooLong { // Outages are checked below.
+		if v.Kind != checker.OutageTooLong { // See injectAndCheckOutages.
 			assert.Fail(t, v.Text)
 		}
 	}
@@ -114,6 +129,14 @@ func injectAndCheck(t *testing.T, c *cluster.Cluster, f fault.Fault) {
 	// The warm-up alone publishes for 10 s at 100 messages per second, so fewer confirms would mean that the
 	// traffic hardly ran.
 	assert.Greater(t, result.Verdict.Acknowledged, 500)
+	return result, h
+}
+
+// injectAndCheckOutages is like injectWithoutLoss, but also requires that the time without a confirm stays
+// within a limit, which is extended on a busy machine (see recoverySteps).
+func injectAndCheckOutages(t *testing.T, c *cluster.Cluster, f fault.Fault) {
+	t.Helper()
+	result, h := injectWithoutLoss(t, c, f)
 	require.Len(t, result.Verdict.Faults, 1)
 	for _, path := range []string{history.AnyNode, history.LoadBalancer, history.VirtualAddress} {
 		if path == history.VirtualAddress && c.Outputs().VirtualAddress == "" {

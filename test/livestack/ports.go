@@ -79,7 +79,25 @@ func FreePorts(t *testing.T) topology.PortsConfig {
 	return ports
 }
 
+// sparePorts contains the ports of removed stacks, which this process still has reserved. Reusing them keeps a
+// process that deploys many stacks from running out of ports.
+var sparePorts = make(chan topology.PortsConfig, 8)
+
+// releasePorts makes the ports of a removed stack available for the next stack of this process.
+func releasePorts(ports topology.PortsConfig) {
+	select {
+	case sparePorts <- ports:
+	default: // There are enough spare ports.
+	}
+}
+
 func freePorts(ctx context.Context) (topology.PortsConfig, error) {
+	select {
+	case ports := <-sparePorts:
+		return ports, nil
+	default:
+	}
+
 	var ports topology.PortsConfig
 	// Settings for which every node needs its own port get five consecutive ports. The plugin protocols need a
 	// sixth port for the load balancer.

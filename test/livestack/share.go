@@ -8,8 +8,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/pulumi/pulumi/sdk/v3/go/auto/optdestroy"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto/optup"
+
+	"warren/topology"
 )
 
 // OutputsVariable is the environment variable that points tests to the shared stack, which several test
@@ -24,26 +25,36 @@ const removeTimeout = 2 * time.Minute
 // not cover it.
 const upTimeout = 20 * time.Minute
 
-// destroyTimeout limits how long Pulumi may take to destroy the shared stack before it is removed by force.
-const destroyTimeout = 5 * time.Minute
+// SharedStack is a stack that several tests use, one after the other.
+type SharedStack struct {
+	// OutputsFile is the value for [OutputsVariable].
+	OutputsFile string
 
-// WithSharedStack deploys a stack, and calls use with the path of a file that contains the stack outputs.
-// It always removes the stack afterwards.
-func WithSharedStack(ctx context.Context, use func(outputsFile string) error) (err error) {
+	deployment *Deployment
+}
+
+// DeploySharedStack deploys a stack, which the caller must remove. If it fails, it leaves nothing behind.
+func DeploySharedStack(ctx context.Context) (*SharedStack, error) {
 	dir, err := os.MkdirTemp("", "warren-")
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	d, err := newWarrenDeployment(ctx, dir, nil)
 	if err != nil {
-		return err
+		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
-	defer func() { err = errors.Join(err, d.tearDown(ctx)) }()
+	s := &SharedStack{OutputsFile: filepath.Join(dir, "outputs.json"), deployment: d}
+	if err := s.up(ctx); err != nil {
+		return nil, errors.Join(fmt.Errorf("deploying the shared stack: %w", err), s.Remove(ctx))
+	}
+	return s, nil
+}
 
-	upCtx, cancel := context.WithTimeout(ctx, upTimeout)
+// up deploys the stack and writes its outputs to s.OutputsFile.
+func (s *SharedStack) up(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, upTimeout)
 	defer cancel()
-	result, err := d.Pulumi.Up(upCtx, optup.ProgressStreams(os.Stdout), optup.SuppressOutputs())
+	result, err := s.deployment.Pulumi.Up(ctx, optup.SuppressProgress(), optup.SuppressOutputs())
 	if err != nil {
 		return err
 	}
@@ -51,22 +62,16 @@ func WithSharedStack(ctx context.Context, use func(outputsFile string) error) (e
 	if err != nil {
 		return err
 	}
-	outputsFile := filepath.Join(dir, "outputs.json")
-	if err := os.WriteFile(outputsFile, text, 0o600); err != nil {
-		return err
-	}
-	return use(outputsFile)
+	return os.WriteFile(s.OutputsFile, text, 0o600)
 }
 
-// tearDown destroys the stack, and then removes any remaining Docker objects by force.
-func (d *Deployment) tearDown(ctx context.Context) error {
-	ctx = context.WithoutCancel(ctx)
-	destroyCtx, cancel := context.WithTimeout(ctx, destroyTimeout)
+// Remove removes the stack and its directory, even if ctx has been canceled.
+func (s *SharedStack) Remove(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 	defer cancel()
-	if _, err := d.Pulumi.Destroy(destroyCtx, optdestroy.SuppressOutputs()); err != nil {
-		fmt.Fprintf(os.Stderr, "cannot destroy stack %s, removing it by force: %v\n", d.Name, err)
+	removeErr := s.deployment.Docker.RemoveStack(ctx, s.deployment.Cluster)
+	if ports, ok := s.deployment.config["warren:ports"].(topology.PortsConfig); ok && removeErr == nil {
+		releasePorts(ports)
 	}
-	removeCtx, cancel := context.WithTimeout(ctx, removeTimeout)
-	defer cancel()
-	return d.Docker.RemoveStack(removeCtx, d.Cluster)
+	return errors.Join(removeErr, os.RemoveAll(s.deployment.dir))
 }

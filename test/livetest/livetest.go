@@ -99,6 +99,11 @@ func WaitHealthyWithin(t *testing.T, c *cluster.Cluster, stallTimeout time.Durat
 	require.NoError(t, doctor.WaitRecovered(t.Context(), c, stallTimeout))
 }
 
+// NeedsFiveNodes reports whether a fault is only available in a cluster of at least five nodes.
+func NeedsFiveNodes(f fault.Fault) bool {
+	return f.Name == "majorities-ring" || f.Name == "minority-paused"
+}
+
 // Diagnoses returns the problems that `warren doctor` currently finds.
 func Diagnoses(t *testing.T, c *cluster.Cluster) []doctor.Diagnosis {
 	t.Helper()

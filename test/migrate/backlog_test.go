@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -19,13 +20,20 @@ import (
 	"warren/test/livetest"
 )
 
+// TestMigrationSpeedComparedWithAShovel is a benchmark. See measureBacklog.
+//
+//cluster:manual
+func TestMigrationSpeedComparedWithAShovel(t *testing.T) {
+	if os.Getenv("WARREN_BENCH") == "" {
+		t.Skip("set WARREN_BENCH=1 to run this benchmark")
+	}
+	measureBacklog(newPair(t).forTest(t))
+}
+
 // measureBacklog reports how fast a migration moves a backlog, compared with a shovel that has RabbitMQ's
 // default settings and connects the same queues. The two run alternately. This is a benchmark, so it does
 // not assert on the rates, and it needs an otherwise idle machine.
 func measureBacklog(p clusterPair) {
-	if os.Getenv("WARREN_BENCH") == "" {
-		p.t.Skip("this is a benchmark: set WARREN_BENCH=1 to run it")
-	}
 	const messages = 100_000
 	const rounds = 3
 	// The queue is on node 1 of the old cluster.

@@ -73,7 +73,6 @@ func TestMigrations(t *testing.T) {
 		{"a queue without a link", testUnlinkedQueue},
 		{"invalid arguments", testInvalidArguments},
 		{"Celery and pika", testPythonClients},
-		{"backlog", measureBacklog},
 		{"1000 queues", testManyQueues},
 	} {
 		t.Run(scenario.name, func(t *testing.T) { scenario.play(clusters.forTest(t)) })

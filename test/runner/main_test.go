@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/test/livestack"
 )
 
 var sampleTests = []clusterTest{
@@ -19,18 +21,10 @@ var sampleTests = []clusterTest{
 
 func TestNamedPackagesRunInFull(t *testing.T) {
 	assert.Equal(t, packageRun{
-		standalone: []string{"./infra"},
-		shared:     []string{"./verify/fault"},
+		standalone: []string{livestack.ModulePath + "/infra"},
+		shared:     []string{livestack.ModulePath + "/verify/fault"},
 		flags:      []string{"-run", "Producer"},
 	}, selectPackages(sampleTests, []string{"./infra", "-run", "Producer", "./verify/fault/"}))
-}
-
-func TestTheShortTierRunsIfNoPackageIsNamed(t *testing.T) {
-	assert.Equal(t, packageRun{
-		standalone: []string{"./infra"},
-		shared:     []string{"./clients"},
-		flags:      []string{"-short", "-skip", "^(TestScale|TestKill)$", "-v"},
-	}, selectPackages(sampleTests, []string{"-v"}))
 }
 
 func TestDirectivesAreParsed(t *testing.T) {
@@ -51,20 +45,10 @@ func TestDirectivesAreParsed(t *testing.T) {
 	assert.ErrorContains(t, err, "TestDeclared has the unknown directive //cluster:slow")
 }
 
-// `go test -skip` matches names in all packages. If a test in another tier had the same name as a test in
-// the short tier, `make test` would silently skip both.
-func TestShortTestsDoNotShareANameWithOtherTiers(t *testing.T) {
+func TestTheRepositorysTestsAreFound(t *testing.T) {
 	tests, err := findTests(t.Context(), "../..")
 	require.NoError(t, err)
-	require.Greater(t, len(tests), 100, "the search must find the cluster tests")
-
-	for _, short := range tests {
-		for _, other := range tests {
-			if short.tier == tierShort && other.tier != tierShort {
-				assert.NotEqual(t, short.name, other.name, "rename %s or %s", short.id(), other.id())
-			}
-		}
-	}
+	assert.Greater(t, len(tests), 100)
 }
 
 // The Makefile must list every image that images/build can build. On a new machine, only the listed images

@@ -11,8 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
-
-	"warren/internal/english"
 )
 
 // Both files are committed, so that a run can be resumed on another machine. The paths are relative to the
@@ -34,14 +32,15 @@ const (
 // result describes the most recent run of one test in the long suite.
 type result struct {
 	Outcome outcome `json:"outcome"`
-	// SkippedSubtests lists the subtests that did not run, such as faults that the stack does not support.
-	SkippedSubtests []string `json:"skippedSubtests,omitempty"`
-	// Seconds is the duration of the run, including the time to link the test.
+	// Seconds is the duration of the run. For the first test of a package, it includes the compilation.
 	Seconds int `json:"seconds"`
 	// Commit is the commit that was checked out. It ends in "-dirty" if there were uncommitted changes.
 	Commit string `json:"commit"`
 	// Fingerprint identifies the code that was tested. See fingerprints.
 	Fingerprint string `json:"fingerprint"`
+
+	// logExcerpt is shown if the test has not passed. It is not saved.
+	logExcerpt string
 }
 
 func (r result) duration() time.Duration { return time.Duration(r.Seconds) * time.Second }
@@ -106,12 +105,14 @@ func fingerprints(ctx context.Context, root string, tests []clusterTest) (map[st
 	return digests, nil
 }
 
-// isProductFile reports whether a file is neither documentation nor part of a test.
+// isProductFile reports whether a file is part of what the tests examine. That excludes the
+// documentation, the tests and benchmarks themselves, and the CI scripts.
 func isProductFile(file string) bool {
 	isDocumentation := strings.HasSuffix(file, ".md") || strings.HasPrefix(file, "docs/")
 	isTestCode := strings.HasSuffix(file, "_test.go") || strings.HasPrefix(file, "test/") ||
-		strings.Contains(file, "/testdata/")
-	return !isDocumentation && !isTestCode
+		strings.Contains(file, "/testdata/") || strings.HasPrefix(file, "lab/bench/")
+	isCI := strings.HasPrefix(file, ".ci/") || strings.HasPrefix(file, ".github/")
+	return !isDocumentation && !isTestCode && !isCI
 }
 
 // isCurrent reports whether the test has a result for the current code.
@@ -181,9 +182,6 @@ func (r *record) summary(tests []clusterTest) string {
 		status := string(last.Outcome)
 		if !r.isCurrent(test) {
 			status += ", outdated"
-		}
-		if n := len(last.SkippedSubtests); n > 0 {
-			status += fmt.Sprintf(" (%s skipped)", english.Plural(n, "subtest"))
 		}
 		if r.hasPassed(test) {
 			passedCount++

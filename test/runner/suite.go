@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -18,22 +17,16 @@ import (
 
 	"warren/internal/english"
 	"warren/internal/progress"
-	"warren/test/livestack"
 )
 
-const (
-	// concurrentTests is the number of tests with their own stacks that run at the same time. Two stacks
-	// saturate two cores.
-	concurrentTests = 2
-	// longTestTimeout limits one test in the long suite. It allows for the slowest test on a machine that is
-	// three times slower than average.
-	longTestTimeout = "3h"
-	// logDirectory receives the output of each test in the long suite. It is relative to the repository.
-	logDirectory = ".warren/test-logs"
-)
+// workers is the number of tests that run at the same time. Each has a stack to itself, and two stacks
+// saturate two cores.
+const workers = 2
 
-// suiteOptions contains the flags that can follow --long.
+// suiteOptions contains the flags of a run of the short tier or of the long suite.
 type suiteOptions struct {
+	// long selects the long suite, which includes the tests of the short tier and records its results.
+	long bool
 	// budget is the time within which the tests should finish. Zero means no limit.
 	budget time.Duration
 	// The tests are divided into shardCount parts, of which only the part with the number shard runs. The first
@@ -47,7 +40,8 @@ type suiteOptions struct {
 
 func parseSuiteOptions(args []string) (suiteOptions, error) {
 	options := suiteOptions{shard: 1, shardCount: 1, only: regexp.MustCompile("")}
-	flags := flag.NewFlagSet("tools/cluster-tests --long", flag.ContinueOnError)
+	flags := flag.NewFlagSet("tools/cluster-tests", flag.ContinueOnError)
+	flags.BoolVar(&options.long, "long", false, "run the long suite instead of the short tier")
 	flags.DurationVar(&options.budget, "budget", 0, "start only the tests that should finish within this time")
 	flags.BoolVar(&options.rerun, "rerun", false, "also run the tests that have passed on the current code")
 	flags.Func("only", "run only the tests whose package or name matches this `REGEXP`",
@@ -67,24 +61,25 @@ func parseSuiteOptions(args []string) (suiteOptions, error) {
 		return suiteOptions{}, err
 	}
 	if flags.NArg() > 0 {
-		return suiteOptions{}, fmt.Errorf("--long does not accept the argument %s: select tests with --only",
-			flags.Arg(0))
+		return suiteOptions{}, fmt.Errorf("unexpected argument %s: select tests with --only", flags.Arg(0))
 	}
+	// The results of the long suite never excuse a test from a run of the short tier.
+	options.rerun = options.rerun || !options.long
 	return options, nil
 }
 
-// suite runs the long suite. It runs each test in its own process, and records each result immediately, so
-// that the next run can continue with the tests that have not passed yet.
+// suite runs the short tier or the long suite. It runs each test in its own process. The long suite saves each
+// result immediately, so that the next run can continue with the tests that have not passed yet.
 type suite struct {
 	suiteOptions
-	// tests contains all tests of the suite, including those that the options do not select.
+	// tests contains all tests of the long suite, including those that the options do not select.
 	tests  []clusterTest
 	commit string
 	report progress.Func
-	// runTest runs one test with additional environment variables. withSharedStack deploys the shared stack
-	// for the duration of a function. Unit tests replace both.
-	runTest         func(ctx context.Context, test clusterTest, env []string) (result, error)
-	withSharedStack func(ctx context.Context, use func(outputsFile string) error) error
+	// runTest runs one test with additional environment variables. deploySharedStack returns the environment
+	// variables that select a new stack, and a function that removes it. Unit tests replace both.
+	runTest           func(ctx context.Context, test clusterTest, env []string) (result, error)
+	deploySharedStack func(ctx context.Context) (env []string, remove func() error, err error)
 
 	started time.Time
 	// mu protects record while tests are running.
@@ -92,22 +87,22 @@ type suite struct {
 	record *record
 }
 
-// runLongSuite runs all tests except the manual tier, in the repository in the working directory.
-func runLongSuite(ctx context.Context, tests []clusterTest, args []string) error {
+// runSuite runs the short tier or the long suite, in the repository in the working directory.
+func runSuite(ctx context.Context, tests []clusterTest, args []string) error {
 	options, err := parseSuiteOptions(args)
 	if err != nil {
 		return err
 	}
 	tests = slices.DeleteFunc(slices.Clone(tests), func(t clusterTest) bool { return t.tier == tierManual })
 
-	// Two runs in one repository would overwrite each other's results.
+	// Two runs in one repository would overwrite each other's results and logs.
 	lock, err := os.Open(filepath.Dir(resultsFile))
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return fmt.Errorf("the long suite is already running in this repository: %w", err)
+		return fmt.Errorf("the cluster tests are already running in this repository: %w", err)
 	}
 
 	record, err := loadRecord(ctx, ".", tests)
@@ -118,9 +113,15 @@ func runLongSuite(ctx context.Context, tests []clusterTest, args []string) error
 	if err != nil {
 		return err
 	}
+	processes, err := newTestProcesses(!options.long)
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(processes.binaryDir)
+
 	s := &suite{
 		suiteOptions: options, tests: tests, commit: commit, record: record, report: progress.To(os.Stdout),
-		runTest: runAndLog, withSharedStack: livestack.WithSharedStack,
+		runTest: processes.run, deploySharedStack: deploySharedStack,
 	}
 	return s.run(ctx)
 }
@@ -132,42 +133,48 @@ func (s *suite) run(ctx context.Context) error {
 	if len(selected) == 0 {
 		return errors.New("no test matches --only and --shard")
 	}
-	standalone, shared := s.pendingTests(selected)
-	s.report.Printf("%s to run, of %d. Their output goes to %s.",
-		english.Plural(len(standalone)+len(shared), "test"), len(selected), logDirectory)
+	pending := s.pendingTests(selected)
+	s.report.Printf("%s to run, of %d. Their output goes to %s.", english.Plural(len(pending), "test"),
+		len(selected), logDirectory)
 
-	standaloneErr := s.runTests(ctx, standalone, concurrentTests, nil)
-
-	// The tests on the shared stack inject faults into it and measure pauses, so they run one at a time.
-	var sharedErr error
-	if ctx.Err() == nil && slices.ContainsFunc(shared, s.fitsInBudget) {
-		sharedErr = s.withSharedStack(ctx, func(outputsFile string) error {
-			return s.runTests(ctx, shared, 1, []string{livestack.OutputsVariable + "=" + outputsFile})
-		})
+	queue := make(chan clusterTest, len(pending))
+	for _, test := range pending {
+		queue <- test
 	}
+	close(queue)
+	errs := make([]error, workers)
+	var group sync.WaitGroup
+	for i := range workers {
+		group.Go(func() { errs[i] = s.work(ctx, queue) })
+	}
+	group.Wait()
 
-	saveErr := s.record.save(s.tests)
-	return errors.Join(standaloneErr, sharedErr, saveErr, s.checkAllPassed(selected))
+	s.report.Printf("Finished after %s.", time.Since(s.started).Round(time.Second))
+	saveErr := s.save()
+	return errors.Join(errors.Join(errs...), saveErr, s.checkAllPassed(selected))
 }
 
-// selectTests applies --shard and --only. A test's shard does not depend on earlier results, so that every
-// machine divides the tests in the same way.
+// selectTests applies --long, --shard and --only. A test's shard does not depend on earlier results, so that
+// every machine divides the tests in the same way.
 func (s *suite) selectTests() []clusterTest {
 	var selected []clusterTest
 	for i, test := range s.tests {
-		if i%s.shardCount == s.shard-1 && s.only.MatchString(test.id()) {
+		inTier := s.long || test.tier == tierShort
+		if inTier && i%s.shardCount == s.shard-1 && s.only.MatchString(test.id()) {
 			selected = append(selected, test)
 		}
 	}
 	return selected
 }
 
-// pendingTests returns the selected tests that have to run, divided by the kind of stack that they use. The
+// pendingTests returns the selected tests that have to run, in the order in which they should start. The tests
+// that use a shared stack come last, so that a worker never has two stacks at once. Within both groups, the
 // slowest tests come first, so that no core is idle while a slow test finishes the run.
-func (s *suite) pendingTests(selected []clusterTest) (standalone, shared []clusterTest) {
+func (s *suite) pendingTests(selected []clusterTest) []clusterTest {
 	slowestFirst := slices.SortedStableFunc(slices.Values(selected), func(a, b clusterTest) int {
 		return cmp.Compare(s.record.results[b.id()].Seconds, s.record.results[a.id()].Seconds)
 	})
+	var standalone, shared []clusterTest
 	for _, test := range slowestFirst {
 		if s.rerun {
 			// Mark the result as outdated, so that the test does not count as passed unless it runs again.
@@ -184,7 +191,7 @@ func (s *suite) pendingTests(selected []clusterTest) (standalone, shared []clust
 			standalone = append(standalone, test)
 		}
 	}
-	return standalone, shared
+	return append(standalone, shared...)
 }
 
 // fitsInBudget reports whether the test would finish within the budget if it took as long as the last time.
@@ -195,57 +202,105 @@ func (s *suite) fitsInBudget(test clusterTest) bool {
 	return s.budget == 0 || time.Since(s.started)+s.record.results[test.id()].duration() < s.budget
 }
 
-// runTests runs tests with the given number of workers. A test that fails does not cause an error, but a
-// test that cannot be started or recorded does.
-func (s *suite) runTests(ctx context.Context, tests []clusterTest, workers int, env []string) error {
-	queue := make(chan clusterTest, len(tests))
-	for _, test := range tests {
-		queue <- test
+// nextTest returns the next test in the queue that fits in the budget, or false if there is none.
+func (s *suite) nextTest(ctx context.Context, queue <-chan clusterTest) (clusterTest, bool) {
+	for test := range queue {
+		if ctx.Err() == nil && s.fitsInBudget(test) {
+			return test, true
+		}
 	}
-	close(queue)
-
-	errs := make([]error, workers)
-	var group sync.WaitGroup
-	for worker := range workers {
-		group.Go(func() {
-			for test := range queue {
-				if ctx.Err() == nil && s.fitsInBudget(test) {
-					errs[worker] = errors.Join(errs[worker], s.runAndRecord(ctx, test, env))
-				}
-			}
-		})
-	}
-	group.Wait()
-	return errors.Join(errs...)
+	return clusterTest{}, false
 }
 
-func (s *suite) runAndRecord(ctx context.Context, test clusterTest, env []string) error {
+// work runs tests from the queue, one at a time. A test that fails does not cause an error, but a test that
+// cannot be started or recorded does.
+func (s *suite) work(ctx context.Context, queue <-chan clusterTest) error {
+	for {
+		test, ok := s.nextTest(ctx, queue)
+		if !ok {
+			return nil
+		}
+		var err error
+		if test.usesSharedStack {
+			err = s.runOnSharedStack(ctx, test, queue)
+		} else {
+			_, err = s.runAndRecord(ctx, test, nil)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// runOnSharedStack deploys a stack, and uses it for a test and for the tests that follow in the queue. It
+// returns after the first failure, which may have left the stack in a state that would fail the later tests.
+func (s *suite) runOnSharedStack(ctx context.Context, test clusterTest, queue <-chan clusterTest) (err error) {
+	s.report.Printf("deploying a shared stack")
+	env, remove, err := s.deploySharedStack(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, remove()) }()
+
+	for ok := true; ok; test, ok = s.nextTest(ctx, queue) {
+		outcome, err := s.runAndRecord(ctx, test, env)
+		if err != nil || outcome == failed {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *suite) runAndRecord(ctx context.Context, test clusterTest, env []string) (outcome, error) {
+	if err := s.checkUnchanged(ctx, test); err != nil {
+		return "", err
+	}
 	s.report.Printf("started  %s", test.id())
 	start := time.Now()
 	result, err := s.runTest(ctx, test, env)
 	if err != nil {
-		return fmt.Errorf("running %s: %w", test.id(), err)
+		return "", fmt.Errorf("running %s: %w", test.id(), err)
 	}
 	if ctx.Err() != nil {
-		return context.Cause(ctx) // An interrupted test has no result.
+		return "", context.Cause(ctx) // An interrupted test has no result.
 	}
 	result.Seconds = int(time.Since(start).Seconds())
 	result.Commit = s.commit
 	result.Fingerprint = s.record.fingerprints[test.id()]
 
-	// Each test compiles the working tree, so its result is only valid if that has not been edited.
+	if err := s.checkUnchanged(ctx, test); err != nil {
+		return "", err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.report.Printf("%-8s %s after %s%s", result.Outcome, test.id(), result.duration(), result.logExcerpt)
+	s.record.results[test.id()] = result
+	return result.Outcome, s.save()
+}
+
+// checkUnchanged returns an error if the code has been edited since the long suite started. Tests are compiled
+// from the working tree, so their results would be recorded for the wrong code.
+func (s *suite) checkUnchanged(ctx context.Context, test clusterTest) error {
+	if !s.long {
+		return nil
+	}
 	now, err := fingerprints(ctx, s.record.root, []clusterTest{test})
 	if err != nil {
 		return err
 	}
-	if now[test.id()] != result.Fingerprint {
+	if now[test.id()] != s.record.fingerprints[test.id()] {
 		return fmt.Errorf("the result of %s is not recorded, because the code changed during the run", test.id())
 	}
-	s.report.Printf("%-8s %s after %s", result.Outcome, test.id(), result.duration())
+	return nil
+}
 
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.record.results[test.id()] = result
+// save saves the results of the long suite. The short tier runs reduced versions of some tests, so its results
+// are not saved.
+func (s *suite) save() error {
+	if !s.long {
+		return nil
+	}
 	return s.record.save(s.tests)
 }
 
@@ -266,62 +321,12 @@ func (s *suite) checkAllPassed(tests []clusterTest) error {
 	}
 	if notRun > 0 {
 		problems = append(problems,
-			english.Plural(notRun, "test")+" did not run: run the suite again, without --rerun")
+			english.Plural(notRun, "test")+" did not run. The long suite continues with them if you run it "+
+				"again without --rerun")
 	}
 	if len(problems) > 0 {
 		return errors.New("not all tests have passed:\n  " + strings.Join(problems, "\n  "))
 	}
 	s.report.Printf("All selected tests have passed on the current code.")
 	return nil
-}
-
-func logFile(test clusterTest) string { return filepath.Join(logDirectory, test.id()+".log") }
-
-// runAndLog runs one test with `go test`, and writes its output to the test's log file.
-func runAndLog(ctx context.Context, test clusterTest, env []string) (result, error) {
-	if err := os.MkdirAll(filepath.Dir(logFile(test)), 0o755); err != nil {
-		return result{}, err
-	}
-	log, err := os.Create(logFile(test))
-	if err != nil {
-		return result{}, err
-	}
-	defer log.Close()
-
-	// With -parallel 1, a test whose subtests each deploy a stack has only one stack at a time.
-	args := []string{test.pkg(), "-run", "^" + test.name + "$", "-v", "-parallel", "1",
-		"-timeout", longTestTimeout}
-	testErr := goTest(ctx, log, args, env...)
-
-	output, err := os.ReadFile(logFile(test))
-	if err != nil {
-		return result{}, err
-	}
-	return result{Outcome: outcomeOf(test, output, testErr), SkippedSubtests: skippedSubtests(output)}, nil
-}
-
-// skippedSubtest matches the line with which `go test -v` reports a skipped subtest, and captures its name.
-var skippedSubtest = regexp.MustCompile(`(?m)^ +--- SKIP: \w+/(\S+) `)
-
-// skippedSubtests returns the names of the skipped subtests in the output of `go test -v`. Go reports a
-// test as passed even if all of its subtests were skipped.
-func skippedSubtests(output []byte) []string {
-	var names []string
-	for _, match := range skippedSubtest.FindAllSubmatch(output, -1) {
-		names = append(names, string(match[1]))
-	}
-	return names
-}
-
-// outcomeOf determines the outcome of a test from the output and the error of `go test -v`. The exit status
-// alone is not enough, because `go test` also succeeds if the test was skipped or was not found.
-func outcomeOf(test clusterTest, output []byte, testErr error) outcome {
-	switch {
-	case testErr != nil:
-		return failed
-	case bytes.Contains(output, []byte("\n--- PASS: "+test.name+" (")):
-		return passed
-	default:
-		return skipped
-	}
 }

@@ -3,9 +3,12 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,10 +25,12 @@ type fakeRepository struct {
 	outcomes map[string]outcome
 	// onRun, if set, is called while a test is running.
 	onRun func(clusterTest)
+	// stackOf maps the name of each test to the environment variable of the shared stack that it has used.
+	stackOf map[string]string
 }
 
 func newFakeRepository(t *testing.T) *fakeRepository {
-	r := &fakeRepository{t: t, root: t.TempDir()}
+	r := &fakeRepository{t: t, root: t.TempDir(), stackOf: map[string]string{}}
 	_, err := git(t.Context(), r.root, "init", "--quiet")
 	require.NoError(t, err)
 	for _, file := range []string{"infra/up.go", "docs/diagram.png", "test/helper.go"} {
@@ -45,6 +50,11 @@ func (r *fakeRepository) write(file, contents string) {
 
 // runSuite runs the long suite with the given flags, and returns the names of the tests that it started.
 func (r *fakeRepository) runSuite(ctx context.Context, args ...string) ([]string, error) {
+	return r.run(ctx, append(args, "--long")...)
+}
+
+// run is like runSuite, but runs the short tier unless the flags contain --long.
+func (r *fakeRepository) run(ctx context.Context, args ...string) ([]string, error) {
 	options, err := parseSuiteOptions(args)
 	require.NoError(r.t, err)
 	record, err := loadRecord(ctx, r.root, sampleTests)
@@ -53,12 +63,20 @@ func (r *fakeRepository) runSuite(ctx context.Context, args ...string) ([]string
 	var mu sync.Mutex
 	var started []string
 	s := &suite{suiteOptions: options, tests: sampleTests, commit: "abc1234", record: record}
-	s.withSharedStack = func(_ context.Context, use func(string) error) error { return use("outputs.json") }
+	var deployed, removed atomic.Int32
+	s.deploySharedStack = func(context.Context) ([]string, func() error, error) {
+		remove := func() error {
+			removed.Add(1)
+			return nil
+		}
+		return []string{fmt.Sprint("STACK=", deployed.Add(1))}, remove, nil
+	}
 	s.runTest = func(_ context.Context, test clusterTest, env []string) (result, error) {
 		assert.Equal(r.t, test.usesSharedStack, len(env) > 0, "%s must get the shared stack only if it asks for it",
 			test.name)
 		mu.Lock()
 		started = append(started, test.name)
+		r.stackOf[test.name] = strings.Join(env, " ")
 		mu.Unlock()
 		if r.onRun != nil {
 			r.onRun(test)
@@ -69,6 +87,7 @@ func (r *fakeRepository) runSuite(ctx context.Context, args ...string) ([]string
 		return result{Outcome: passed}, nil
 	}
 	err = s.run(ctx)
+	assert.Equal(r.t, deployed.Load(), removed.Load(), "every shared stack must be removed")
 	return started, err
 }
 
@@ -83,7 +102,7 @@ func TestASecondRunContinuesWithTheTestsThatHaveNotPassed(t *testing.T) {
 	r.outcomes = nil
 	started, err = r.runSuite(t.Context())
 	require.NoError(t, err)
-	assert.Equal(t, []string{"TestUp", "TestKill"}, started)
+	assert.ElementsMatch(t, []string{"TestUp", "TestKill"}, started)
 
 	page, err := os.ReadFile(filepath.Join(r.root, summaryPage))
 	require.NoError(t, err)
@@ -115,14 +134,14 @@ func TestTheBudgetLimitsWhichTestsStart(t *testing.T) {
 		r := newFakeRepository(t)
 		r.onRun = func(clusterTest) { time.Sleep(time.Hour) }
 
-		// The two standalone tests run in the first hour. TestKill has no recorded duration yet, so it starts
-		// although only half an hour is left.
-		started, err := r.runSuite(t.Context(), "--budget", "90m")
-		assert.ElementsMatch(t, []string{"TestUp", "TestScale", "TestKill"}, started)
-		assert.ErrorContains(t, err, "1 test did not run")
+		// The two standalone tests run in the first hour. They have no recorded durations yet, so they start
+		// although the budget is only half an hour.
+		started, err := r.runSuite(t.Context(), "--budget", "30m")
+		assert.ElementsMatch(t, []string{"TestUp", "TestScale"}, started)
+		assert.ErrorContains(t, err, "2 tests did not run")
 
-		// Now TestKill is known to take an hour. It does not fit, and its earlier pass must not count.
-		started, err = r.runSuite(t.Context(), "--budget", "30m", "--rerun", "--only", "TestKill")
+		// Now TestUp is known to take an hour. It does not fit, and its earlier pass must not count.
+		started, err = r.runSuite(t.Context(), "--budget", "30m", "--rerun", "--only", "TestUp")
 		assert.Empty(t, started)
 		assert.ErrorContains(t, err, "1 test did not run")
 	})
@@ -161,10 +180,44 @@ func TestAResultIsDiscardedIfTheCodeChangesDuringTheRun(t *testing.T) {
 	assert.ErrorContains(t, err, "1 test did not run")
 }
 
-func TestSkippedSubtestsAreFound(t *testing.T) {
-	const output = "--- PASS: TestKill (1.00s)\n    --- SKIP: TestKill/ram-node (0.00s)\n" +
-		"    --- PASS: TestKill/leader (1.00s)\n"
-	assert.Equal(t, []string{"ram-node"}, skippedSubtests([]byte(output)))
+func TestTheShortTierIgnoresAndKeepsTheRecordedResults(t *testing.T) {
+	r := newFakeRepository(t)
+	_, err := r.runSuite(t.Context())
+	require.NoError(t, err)
+
+	r.outcomes = map[string]outcome{"TestUp": failed}
+	started, err := r.run(t.Context())
+	assert.ElementsMatch(t, []string{"TestUp", "TestPublish"}, started)
+	assert.ErrorContains(t, err, "infra/TestUp failed")
+
+	started, err = r.runSuite(t.Context())
+	require.NoError(t, err)
+	assert.Empty(t, started)
+}
+
+func TestASharedStackIsReusedUnlessATestHasFailedOnIt(t *testing.T) {
+	for _, first := range []outcome{passed, failed} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newFakeRepository(t)
+			r.outcomes = map[string]outcome{"TestKill": first}
+			// Keep one worker busy, so that the other worker runs both shared tests.
+			r.onRun = func(test clusterTest) {
+				if test.name == "TestUp" {
+					time.Sleep(time.Hour)
+				}
+			}
+			started, _ := r.runSuite(t.Context()) // The error depends on the first outcome.
+			require.Len(t, started, 4)
+			assert.Equal(t, first == passed, r.stackOf["TestKill"] == r.stackOf["TestPublish"])
+		})
+	}
+}
+
+func TestTheExcerptContainsTheFirstFailureAndTheEnd(t *testing.T) {
+	noise := strings.Repeat("a log line\n", 500)
+	text := excerpt([]byte(noise + "Error Trace: up_test.go:1\n" + noise + "--- FAIL: TestUp\n"))
+	assert.Regexp(t, `(?s)^\n +Error Trace: up_test.go:1\n.*--- FAIL: TestUp$`, text)
+	assert.Less(t, len(text), len(noise))
 }
 
 func TestOnlyAnExplicitPassCounts(t *testing.T) {
@@ -173,5 +226,6 @@ func TestOnlyAnExplicitPassCounts(t *testing.T) {
 	assert.Equal(t, passed, outcomeOf(test, []byte(pass), nil))
 	assert.Equal(t, failed, outcomeOf(test, []byte(pass), errors.New("a goroutine leaked")))
 	assert.Equal(t, skipped, outcomeOf(test, []byte("=== RUN   TestUp\n--- SKIP: TestUp (0.00s)\nPASS\n"), nil))
+	assert.Equal(t, skipped, outcomeOf(test, []byte(pass+"    --- SKIP: TestUp/ram-node (0.00s)\n"), nil))
 	assert.Equal(t, skipped, outcomeOf(test, []byte("testing: warning: no tests to run\nPASS\n"), nil))
 }

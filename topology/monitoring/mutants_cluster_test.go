@@ -65,12 +65,12 @@ func TestEveryMutantIsCaught(t *testing.T) {
 	}
 	for name, mutate := range mutations {
 		for i, rule := range rules {
+			mutated := slices.Clone(rules)
+			mutated[i] = mutate(rule)
+			if mutated[i].Expr == rule.Expr && mutated[i].For == rule.For {
+				continue // The mutation does not apply to this rule.
+			}
 			t.Run(rule.Name+": "+name, func(t *testing.T) {
-				mutated := slices.Clone(rules)
-				mutated[i] = mutate(rule)
-				if mutated[i].Expr == rule.Expr && mutated[i].For == rule.For {
-					t.Skip("the mutation does not change this rule")
-				}
 				_, err := runScenarios(t, mutated, scenariosByAlert[rule.Name])
 				assert.Error(t, err, "no scenario distinguishes the mutant from the original rule")
 			})

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
+	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/fault"
@@ -30,9 +32,23 @@ import (
 //cluster:long
 //cluster:shared
 func TestEveryFaultTakesEffectAndIsHealed(t *testing.T) {
-	c := livetest.Open(t)
+	injectAndHealEach(t, livetest.Open(t), slices.DeleteFunc(fault.Standard(), livetest.NeedsFiveNodes))
+}
+
+// This test covers the faults that the shared stack is too small for.
+//
+//cluster:long
+func TestFaultsOfFiveNodesTakeEffectAndAreHealed(t *testing.T) {
+	c := livetest.Connect(t, livestack.New(t, map[string]any{"warren:nodes": 5}).MustUp())
+	livetest.WaitHealthy(t, c)
+	faults := slices.DeleteFunc(fault.Standard(), func(f fault.Fault) bool { return !livetest.NeedsFiveNodes(f) })
+	injectAndHealEach(t, c, faults)
+}
+
+func injectAndHealEach(t *testing.T, c *cluster.Cluster, faults []fault.Fault) {
+	require.NotEmpty(t, faults)
 	target := livetest.DeclareQuorumQueue(t, c)
-	for _, f := range fault.Standard() {
+	for _, f := range faults {
 		t.Run(f.Name, func(t *testing.T) {
 			if err := f.Available(c); err != nil {
 				t.Skip(err)

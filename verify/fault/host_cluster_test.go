@@ -52,7 +52,6 @@ func bareHosts(t *testing.T) (*hosts.Lab, *cluster.Cluster) {
 // effect and that it is healed.
 //
 //cluster:long
-//cluster:shared
 func TestHostNetworkFaults(t *testing.T) {
 	_, c := bareHosts(t)
 	hosts := c.Outputs().Hosts
@@ -135,7 +134,6 @@ func awaitFakeNode(t *testing.T, h hosts.Host) {
 // This test powers hosts off, unplugs them and restarts their engines, and heals each fault.
 //
 //cluster:long
-//cluster:shared
 func TestHostPowerFaults(t *testing.T) {
 	l, c := bareHosts(t)
 	require.NoError(t, l.Load(t.Context(), topology.DefaultHAProxyImage))

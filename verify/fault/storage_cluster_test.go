@@ -56,8 +56,11 @@ func TestFaultyDisksUnderTraffic(t *testing.T) {
 	run, err := suite.RunAll(t.Context(), slices.Values(scenarios))
 	require.NoError(t, err)
 	for _, s := range run.Scenarios {
-		if s.Skipped == "" {
-			assert.Equal(t, report.Passed, s.Status(), "%s: %v", s.Name, s.Failures())
-		}
+		t.Run(s.Name, func(t *testing.T) {
+			if s.Skipped != "" {
+				t.Skip(s.Skipped)
+			}
+			assert.Equal(t, report.Passed, s.Status(), "%v", s.Failures())
+		})
 	}
 }

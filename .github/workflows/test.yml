@@ -16,7 +16,8 @@ jobs:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
       # images/build pulls the official images when a registry is reachable.
-      - run: make test
+      # The tests that simulate hosts need root, and a skipped test does not count as passed.
+      - run: sudo --preserve-env env "PATH=$PATH" make test
   govulncheck:
     runs-on: ubuntu-latest
     steps:

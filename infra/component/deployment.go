@@ -305,15 +305,26 @@ func (d *deployment) check(ctx *pulumi.Context) error {
 	d.outputs = d.Topology.Outputs(d.Secrets)
 	var actual *live.State
 	var readErr error
-	var reading sync.WaitGroup
-	if d.hasDefinitions(ctx) {
-		reading.Go(func() { actual, readErr = d.readDefinitions(ctx.Context()) })
+	var readAt time.Time
+	read := func() {
+		if d.hasDefinitions(ctx) {
+			actual, readErr = d.readDefinitions(ctx.Context())
+			readAt = time.Now()
+		}
 	}
+	var reading sync.WaitGroup
+	reading.Go(read)
 	checkErr := d.runPreflightChecks(ctx)
 	reading.Wait()
 	if checkErr != nil {
 		return checkErr
 	}
+	// The self-test of a new image takes a while, and applications may have declared queues in the meantime.
+	const maxDefinitionsAge = 5 * time.Second
+	if time.Since(readAt) > maxDefinitionsAge {
+		read()
+	}
+
 	if err := d.prepareCertificates(ctx, time.Now()); err != nil {
 		return err
 	}

@@ -17,6 +17,8 @@ import (
 // TestClusterInAUsersOwnStack deploys examples/component, a Pulumi program that declares a cluster and a
 // service that uses it. The service runs in a container, and has published an order by the time the
 // deployment succeeds.
+//
+//cluster:long
 func TestClusterInAUsersOwnStack(t *testing.T) {
 	s := livestack.NewExample(t, "component", "shop")
 	serviceContainer := s.Cluster + "-orders"

@@ -14,6 +14,8 @@ import (
 
 // TestUpAfterAKilledUp checks that `warren up` succeeds even though a killed Pulumi process has left a
 // lock, pending operations and partly created containers.
+//
+//cluster:long
 func TestUpAfterAKilledUp(t *testing.T) {
 	s := livestack.New(t, nil)
 	// Kill Pulumi as soon as one node's container exists.

@@ -67,6 +67,8 @@ type Stack struct {
 	settings settings
 	// progress prints to opts.Stderr.
 	progress progress.Func
+	// hasImages is true once EnsureImages has succeeded.
+	hasImages bool
 }
 
 // Activate sets up this process to run Pulumi on the project in dir or in a parent of dir; see
@@ -130,8 +132,10 @@ func (s *Stack) Init(ctx context.Context) error {
 	if err := s.prepareFiles(); err != nil {
 		return err
 	}
-	_, err := s.selectOrCreate(ctx)
-	return err
+	if err := s.selectStack(ctx); !errors.Is(err, errNoStack) {
+		return err
+	}
+	return s.create(ctx)
 }
 
 // SetSecret writes an encrypted setting to the stack file. path identifies the setting, as in
@@ -223,10 +227,15 @@ func (s *Stack) prepareStateAndImages(ctx context.Context) (st state, created bo
 	var steps sync.WaitGroup
 	steps.Go(func() { imagesErr = s.EnsureImages(ctx) })
 	steps.Go(func() { st, exportErr = s.exportState(ctx) })
-	created, err = s.selectOrCreate(ctx)
+	selectErr := s.selectStack(ctx)
 	steps.Wait()
-	if err := errors.Join(imagesErr, err); err != nil || created {
-		return nil, created, err
+	switch {
+	case imagesErr != nil:
+		return nil, false, imagesErr
+	case errors.Is(selectErr, errNoStack):
+		return nil, true, s.create(ctx)
+	case selectErr != nil:
+		return nil, false, selectErr
 	}
 
 	// Building or copying images can take minutes, during which another deployment may have changed the state.
@@ -240,7 +249,7 @@ func (s *Stack) prepareStateAndImages(ctx context.Context) (st state, created bo
 // Down destroys an unprotected stack and removes it from Pulumi, but keeps the stack file. Resources on
 // unreachable hosts are left in place, and Down prints the commands that remove them.
 func (s *Stack) Down(ctx context.Context) error {
-	_, err := s.pulumi(ctx, s.root, nil, "stack", "select", "--stack", s.name)
+	err := s.selectStack(ctx)
 	if errors.Is(err, errNoStack) {
 		s.progress.Printf("There is no stack %s in %s.", s.name, s.backend)
 		return nil
@@ -305,19 +314,18 @@ func (s *Stack) Down(ctx context.Context) error {
 	return os.RemoveAll(s.workDir)
 }
 
-// selectOrCreate selects the stack in Pulumi, and reports whether it had to create the stack.
-func (s *Stack) selectOrCreate(ctx context.Context) (created bool, err error) {
-	selectStack := func() error {
-		_, err := s.pulumi(ctx, s.root, nil, "stack", "select", "--stack", s.name)
+// selectStack selects the stack in Pulumi. It returns errNoStack if the stack does not exist.
+func (s *Stack) selectStack(ctx context.Context) error {
+	_, err := s.pulumi(ctx, s.root, nil, "stack", "select", "--stack", s.name)
+	return err
+}
+
+// create creates the stack without resources, and selects it in Pulumi.
+func (s *Stack) create(ctx context.Context) error {
+	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.name); err != nil {
 		return err
 	}
-	if err := selectStack(); !errors.Is(err, errNoStack) {
-		return false, err
-	}
-	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.name); err != nil {
-		return false, err
-	}
-	return true, selectStack()
+	return s.selectStack(ctx)
 }
 
 // checkStackFileExists returns an error if the project has no file for the stack.

@@ -26,10 +26,17 @@ import (
 // own images. The images on this machine's engine are then copied to the stack's hosts, which may not have
 // access to a registry.
 func (s *Stack) EnsureImages(ctx context.Context) error {
+	if s.hasImages {
+		return nil
+	}
 	if err := s.checkStackFileExists(); err != nil {
 		return err
 	}
-	return s.ensureImages(ctx, s.settings.images()...)
+	if err := s.ensureImages(ctx, s.settings.images()...); err != nil {
+		return err
+	}
+	s.hasImages = true
+	return nil
 }
 
 // EnsureFaultImages is like [Stack.EnsureImages] for the images that inject faults.
@@ -134,7 +141,7 @@ func (s *Stack) copyImages(ctx context.Context, local *engine.Client, images []s
 		docker, err := preflight.ConnectIfReachable(ctx, h)
 		if err != nil {
 			report.Printf("Host %s does not answer. No images are copied to it.", h.Name)
-			return nil //nolint:nilerr // The Pulumi program reports the error.
+			return nil // The Pulumi program reports the error.
 		}
 		defer docker.Close()
 		copied, kept, err := local.CopyImages(ctx, docker, images...)

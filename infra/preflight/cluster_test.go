@@ -21,6 +21,8 @@ import (
 
 // TestPortsBetweenHosts checks the ports of a new stack on three hosts. At first the hosts can reach each
 // other, and then a firewall rule blocks a port on one of them.
+//
+//cluster:long
 func TestPortsBetweenHosts(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("a lab of hosts needs root")

@@ -71,8 +71,8 @@ func expireLogin(socket string) {
 	}
 }
 
-// sharingOptions returns the ssh options that share a login through a control socket. It returns nil if socket
-// is empty.
+// sharingOptions returns the ssh options that share a login through a control socket. It returns nil if
+// socket is empty.
 func sharingOptions(socket string) []string {
 	if socket == "" {
 		return nil

@@ -196,12 +196,21 @@ func (r *failoverRun) measure(ctx context.Context) error {
 	return nil
 }
 
+// recordCPU measures and records the machine's CPU utilization, and returns it as a percentage. It records
+// nothing if ctx is done before the measurement is complete.
+func (r *failoverRun) recordCPU(ctx context.Context) float64 {
+	percent := cpuUsage(func() { _ = wait.Sleep(ctx, 5*time.Second) })
+	if ctx.Err() == nil {
+		r.record(baselineCPU, percent)
+	}
+	return percent
+}
+
 func (r *failoverRun) injectFaults(ctx context.Context) error {
-	cpuPercent := cpuUsage(func() { _ = wait.Sleep(ctx, 5*time.Second) })
+	cpuPercent := r.recordCPU(ctx)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	r.record(baselineCPU, cpuPercent)
 	if cpuPercent >= saturatedCPUPercent && r.workload.Queue.Count > ordinaryQueueCount {
 		return errCPUSaturated
 	}
@@ -228,10 +237,14 @@ func (r *failoverRun) injectFaults(ctx context.Context) error {
 // kill kills a node several times. Each time, it measures the node's failure and its return in separate
 // windows.
 func (r *failoverRun) kill(ctx context.Context) error {
-	for range min(maxKills, r.bench.Repetitions) {
+	for i := range min(maxKills, r.bench.Repetitions) {
 		termsBefore, err := r.spreadLeaders(ctx)
 		if err != nil {
 			return err
+		}
+		// The load can change from one kill to the next, and the target for the pause depends on it.
+		if i > 0 {
+			r.recordCPU(ctx)
 		}
 		killedAt, restartedAt, err := r.inject(ctx, "leader-killed")
 		if err != nil {

@@ -158,8 +158,8 @@ func installationSettings(root string, hosts []topology.Host) ([]byte, error) {
 func (w installation) run(ctx context.Context, args ...string) error {
 	command := exec.CommandContext(ctx, w.binary, args...)
 	command.Dir = w.dir
-	// In a new session, the command cannot reuse the SSH logins of the previous command. It also does not receive
-	// a Ctrl-C from the terminal, so the interrupt is forwarded.
+	// In a new session, the command cannot reuse the SSH logins of the previous command. It also does not
+	// receive a Ctrl-C from the terminal, so the interrupt is forwarded.
 	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	command.Cancel = func() error { return syscall.Kill(-command.Process.Pid, syscall.SIGINT) }
 	if output, err := command.CombinedOutput(); err != nil {

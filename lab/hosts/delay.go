@@ -13,16 +13,16 @@ import (
 	"warren/topology"
 )
 
-// delayScript delays the packets that a host receives, and the packets that it sends to the address $1, by the
-// duration $0. It uses the netfault command, because not every kernel has netem.
+// delayScript delays the packets that a host receives, and the packets that it sends to the address $1, by
+// the duration $0. It uses the netfault command, because not every kernel has netem.
 const delayScript = `set -e
 iptables -w -t mangle -I PREROUTING -i eth0 -j NFQUEUE --queue-num 77 --queue-bypass
 iptables -w -t mangle -I POSTROUTING -d "$1" -j NFQUEUE --queue-num 77 --queue-bypass
 exec netfault 77 delay "$0"`
 
-// Delay adds roundTrip to the round-trip time between any two hosts, and between this machine and each host. It
-// lasts until a host is powered off or the lab is removed. Delay needs the hosts' SSH servers to verify its
-// effect, and [topology.NetworkToolsImage] on this machine.
+// Delay adds roundTrip to the round-trip time between any two hosts, and between this machine and each
+// host. It lasts until a host is powered off or the lab is removed. Delay needs the hosts' SSH servers to
+// verify its effect, and [topology.NetworkToolsImage] on this machine.
 func (l *Lab) Delay(ctx context.Context, roundTrip time.Duration) error {
 	if err := l.Load(ctx, topology.NetworkToolsImage); err != nil {
 		return err

@@ -61,8 +61,9 @@ func (l *Lab) SSHOptions() []string {
 }
 
 // startSSH starts the host's SSH server, which only accepts root logins with the lab's key. In an SSH
-// session, DOCKER_HOST points to the host's own engine. HOME points to a directory of the host, so that the shell
-// does not run the startup files of this machine's root user, which can take longer than the command itself.
+// session, DOCKER_HOST points to the host's own engine. HOME points to a directory of the host, so that the
+// shell does not run the startup files of this machine's root user, which can take longer than the command
+// itself.
 func (h Host) startSSH(ctx context.Context) error {
 	// sshd requires this directory, which is normally created when the system's SSH service starts.
 	if err := os.MkdirAll("/run/sshd", 0o755); err != nil {

@@ -79,11 +79,11 @@ func observeStatus(
 		return err
 	})
 
-	// If every node has responded, the engines cannot add anything that affects the view of the queues. The
-	// queues are then read without waiting for the engines, because logging in to a remote engine is slow.
+	// If every node has responded, a quick observation reads the queues without waiting for the engines, because
+	// logging in to a remote engine is slow. The result is used if the engines confirm that all nodes run.
 	apiRequests.Wait()
 	var contents *clusterContents
-	if len(status.respondingNodes()) == len(status.Nodes) {
+	if detail == observe.Quick && len(status.respondingNodes()) == len(status.Nodes) {
 		contents = readContents(groupCtx, c, status.respondingNodes(), probes, detail, withPublishers)
 	}
 	if err := group.Wait(); err != nil {
@@ -93,10 +93,11 @@ func observeStatus(
 	for i, container := range containers {
 		container.addTo(&status.Nodes[i], &probes[i])
 	}
-	if contents == nil {
-		contents = readContents(ctx, c, status.respondingNodes(), probes, detail, withPublishers)
-	} else {
+	allRunning := !slices.ContainsFunc(probes, func(p observe.Probe) bool { return !p.VM })
+	if contents != nil && allRunning {
 		contents.state.Nodes = observe.NodesFromOutside(ctx, c.RabbitMQ(), probes)
+	} else {
+		contents = readContents(ctx, c, status.respondingNodes(), probes, detail, withPublishers)
 	}
 
 	status.setState(contents.state, contents.queuesErr)
@@ -161,7 +162,9 @@ func observeLoadBalancer(
 
 // queryNode queries a node's own management API for its view of itself and its peers. The results lack what
 // [nodeContainer.addTo] adds. Until then, a node that responds is assumed to be serving.
-func queryNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (NodeStatus, observe.Probe) {
+func queryNode(
+	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
+) (NodeStatus, observe.Probe) {
 	status := NodeStatus{NodeOutput: node}
 	probe := observe.Probe{Name: plan.NodeName(node.NodeName)}
 	overview, err := c.RabbitMQ().Overview(ctx, node.NodeName)

@@ -15,6 +15,8 @@ import (
 // TestWithinACluster covers the commands that move messages from one queue of a stack to another. It runs
 // the test applications once without any command, and then expects the same deliveries from runs that a
 // command disturbs.
+//
+//cluster:long
 func TestWithinACluster(t *testing.T) {
 	s := newStack(t)
 	expected := s.runUndisturbed(t, s.broker)

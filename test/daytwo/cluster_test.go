@@ -26,7 +26,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// TestRollingRestart changes a setting under traffic, which replaces the containers of all nodes one at a time.
+// TestRollingRestart changes a setting under traffic, which replaces the containers of all nodes one at a
+// time.
 func TestRollingRestart(t *testing.T) {
 	s := livestack.New(t, nil)
 	testRollingRestart(t, s, openHealthy(t, s.MustUp()))

@@ -61,7 +61,7 @@ func TestSelfTest(t *testing.T) {
 	wantFailuresByInternal := map[string][]topology.Feature{
 		neededForMessages: {topology.FeatureMessages, topology.FeatureBackup},
 	}
-	// Skip these three images with -short, because TestImagesWithBrokenInternals breaks the same functions.
+	// Each image takes half a minute, so -short tests only the first.
 	if !testing.Short() {
 		wantFailuresByInternal[neededForDeployments] = []topology.Feature{topology.FeatureDeployment}
 		wantFailuresByInternal[neededForRestores] = []topology.Feature{topology.FeatureBackup}
@@ -73,6 +73,7 @@ func TestSelfTest(t *testing.T) {
 	}
 }
 
+//cluster:long
 func TestImagesWithBrokenInternals(t *testing.T) {
 	unusable := buildImage(t, "broken", topology.DefaultImage, "RENAME="+neededForDeployments)
 	degraded := buildImage(t, "broken", topology.DefaultImage,

@@ -518,7 +518,8 @@ func TestBackupsOnOneEngine(t *testing.T) {
 			if !strings.Contains(output, "Updating") {
 				return false
 			}
-			s.mustFail("stack "+s.stack, s.archiveCommand("recover", "beside", "--yes")...)
+			s.mustFail("another restore or recovery of stack "+s.stack,
+				s.archiveCommand("recover", "beside", "--yes")...)
 			return true
 		}, s.archiveCommand("recover", "left", "--yes")...))
 		s.mustFail("is not finished", s.archiveCommand("recover", "again", "--yes")...)

@@ -24,6 +24,7 @@ import (
 	"warren/topology"
 )
 
+//cluster:long
 func TestProjectCreatedByInit(t *testing.T) {
 	u := newUser(t)
 	ports := livestack.FreePorts(t)
@@ -115,6 +116,7 @@ func TestProjectCreatedByInit(t *testing.T) {
 	assert.Empty(t, u.containerIDs())
 }
 
+//cluster:long
 func TestYAMLProgram(t *testing.T) {
 	u := newUser(t)
 	language, err := exec.LookPath("pulumi-language-yaml")

@@ -79,8 +79,8 @@ func FreePorts(t *testing.T) topology.PortsConfig {
 	return ports
 }
 
-// sparePorts contains the ports of removed stacks, which this process still has reserved. Reusing them keeps a
-// process that deploys many stacks from running out of ports.
+// sparePorts contains the ports of removed stacks, which this process still has reserved. Reusing them
+// keeps a process that deploys many stacks from running out of ports.
 var sparePorts = make(chan topology.PortsConfig, 8)
 
 // releasePorts makes the ports of a removed stack available for the next stack of this process.

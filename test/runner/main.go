@@ -98,8 +98,8 @@ func goTest(ctx context.Context, args, env []string) error {
 	return nil
 }
 
-// deploySharedStack deploys a stack for the tests that have the directive "shared". It returns the environment
-// variables that point a test to the stack, and a function that removes the stack.
+// deploySharedStack deploys a stack for the tests that have the directive "shared". It returns the
+// environment variables that point a test to the stack, and a function that removes the stack.
 func deploySharedStack(ctx context.Context) (env []string, remove func() error, err error) {
 	stack, err := livestack.DeploySharedStack(ctx)
 	if err != nil {

@@ -69,7 +69,9 @@ func (p *testProcesses) run(ctx context.Context, test clusterTest, env []string)
 	return r, nil
 }
 
-func (p *testProcesses) compileAndRun(ctx context.Context, test clusterTest, env []string, log io.Writer) error {
+func (p *testProcesses) compileAndRun(
+	ctx context.Context, test clusterTest, env []string, log io.Writer,
+) error {
 	binary, err := p.compile(ctx, test.pkg(), log)
 	if err != nil {
 		return err
@@ -95,8 +97,8 @@ func (p *testProcesses) compile(ctx context.Context, pkg string, log io.Writer) 
 		return binary, nil
 	}
 	// Like `go test` itself, omit the debugging information, which halves the time to link.
-	args := []string{"test", "-c", "-tags", "cluster", "-vet=off", "-ldflags=-s -w", "-o", binary, importPath(pkg)}
-	return binary, newCommand(ctx, log, nil, "go", args...).Run()
+	args := []string{"test", "-c", "-tags", "cluster", "-vet=off", "-ldflags=-s -w", "-o", binary}
+	return binary, newCommand(ctx, log, nil, "go", append(args, importPath(pkg))...).Run()
 }
 
 // importPath converts the directory of a package, such as "./clients", to its import path. The go command

@@ -68,8 +68,8 @@ func parseSuiteOptions(args []string) (suiteOptions, error) {
 	return options, nil
 }
 
-// suite runs the short tier or the long suite. It runs each test in its own process. The long suite saves each
-// result immediately, so that the next run can continue with the tests that have not passed yet.
+// suite runs the short tier or the long suite. It runs each test in its own process. The long suite saves
+// each result immediately, so that the next run can continue with the tests that have not passed yet.
 type suite struct {
 	suiteOptions
 	// tests contains all tests of the long suite, including those that the options do not select.
@@ -167,9 +167,9 @@ func (s *suite) selectTests() []clusterTest {
 	return selected
 }
 
-// pendingTests returns the selected tests that have to run, in the order in which they should start. The tests
-// that use a shared stack come last, so that a worker never has two stacks at once. Within both groups, the
-// slowest tests come first, so that no core is idle while a slow test finishes the run.
+// pendingTests returns the selected tests that have to run, in the order in which they should start. The
+// tests that use a shared stack come last, so that a worker never has two stacks at once. Within both
+// groups, the slowest tests come first, so that no core is idle while a slow test finishes the run.
 func (s *suite) pendingTests(selected []clusterTest) []clusterTest {
 	slowestFirst := slices.SortedStableFunc(slices.Values(selected), func(a, b clusterTest) int {
 		return cmp.Compare(s.record.results[b.id()].Seconds, s.record.results[a.id()].Seconds)
@@ -234,7 +234,9 @@ func (s *suite) work(ctx context.Context, queue <-chan clusterTest) error {
 
 // runOnSharedStack deploys a stack, and uses it for a test and for the tests that follow in the queue. It
 // returns after the first failure, which may have left the stack in a state that would fail the later tests.
-func (s *suite) runOnSharedStack(ctx context.Context, test clusterTest, queue <-chan clusterTest) (err error) {
+func (s *suite) runOnSharedStack(
+	ctx context.Context, test clusterTest, queue <-chan clusterTest,
+) (err error) {
 	s.report.Printf("deploying a shared stack")
 	env, remove, err := s.deploySharedStack(ctx)
 	if err != nil {
@@ -279,8 +281,8 @@ func (s *suite) runAndRecord(ctx context.Context, test clusterTest, env []string
 	return result.Outcome, s.save()
 }
 
-// checkUnchanged returns an error if the code has been edited since the long suite started. Tests are compiled
-// from the working tree, so their results would be recorded for the wrong code.
+// checkUnchanged returns an error if the code has been edited since the long suite started. Tests are
+// compiled from the working tree, so their results would be recorded for the wrong code.
 func (s *suite) checkUnchanged(ctx context.Context, test clusterTest) error {
 	if !s.long {
 		return nil
@@ -295,8 +297,8 @@ func (s *suite) checkUnchanged(ctx context.Context, test clusterTest) error {
 	return nil
 }
 
-// save saves the results of the long suite. The short tier runs reduced versions of some tests, so its results
-// are not saved.
+// save saves the results of the long suite. The short tier runs reduced versions of some tests, so its
+// results are not saved.
 func (s *suite) save() error {
 	if !s.long {
 		return nil

@@ -74,6 +74,7 @@ func TestHAProxyRejectsABrokenFile(t *testing.T) {
 		"warnings must be treated as errors")
 }
 
+//cluster:long
 func TestNodesBootWithTheGoldenFiles(t *testing.T) {
 	docker := newDocker(t)
 	for _, v := range variants {

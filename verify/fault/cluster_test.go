@@ -41,8 +41,8 @@ func TestEveryFaultTakesEffectAndIsHealed(t *testing.T) {
 func TestFaultsOfFiveNodesTakeEffectAndAreHealed(t *testing.T) {
 	c := livetest.Connect(t, livestack.New(t, map[string]any{"warren:nodes": 5}).MustUp())
 	livetest.WaitHealthy(t, c)
-	faults := slices.DeleteFunc(fault.Standard(), func(f fault.Fault) bool { return !livetest.NeedsFiveNodes(f) })
-	injectAndHealEach(t, c, faults)
+	worksOnThreeNodes := func(f fault.Fault) bool { return !livetest.NeedsFiveNodes(f) }
+	injectAndHealEach(t, c, slices.DeleteFunc(fault.Standard(), worksOnThreeNodes))
 }
 
 func injectAndHealEach(t *testing.T, c *cluster.Cluster, faults []fault.Fault) {

@@ -166,6 +166,7 @@ func (o *options) stackCommand(
 		flags.PulumiFlags = args
 		flags.Stdout = cmd.OutOrStdout()
 		flags.Stderr = cmd.ErrOrStderr()
+		deploy.StartLogins(cmd.Context(), ".", o.stack)
 		s, err := deploy.Open(cmd.Context(), ".", o.stack, *flags)
 		if err != nil {
 			return err

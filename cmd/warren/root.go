@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"warren/infra/deploy"
 	"warren/internal/project"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -127,6 +128,9 @@ func (o *options) readOutputs(ctx context.Context) (topology.Outputs, error) {
 
 // open returns the cluster of the selected stack. The caller must close it.
 func (o *options) open(ctx context.Context) (*cluster.Cluster, error) {
+	if o.outputsFile == "" {
+		deploy.StartLogins(ctx, ".", o.stack)
+	}
 	outputs, err := o.readOutputs(ctx)
 	if err != nil {
 		return nil, err

@@ -138,13 +138,6 @@ func (f *hostFindings) add(check string, problems []string, err error) {
 func (m machine) check(
 	ctx context.Context, cluster *topology.Cluster, live *LiveState,
 ) (hostFindings, error) {
-	// Measuring the disk runs a command in a container, which takes as long as all other checks together.
-	var diskProblems []string
-	var diskErr error
-	var measuring sync.WaitGroup
-	measuring.Go(func() { diskProblems, diskErr = m.diskProblems(ctx, cluster, live) })
-	defer measuring.Wait()
-
 	var f hostFindings
 	ports, err := portProblems(ctx, m.Client, cluster, m.Host)
 	if err != nil {
@@ -156,9 +149,9 @@ func (m machine) check(
 	}
 	f.problems = slices.Concat(memoryProblems(m.info, cluster, m.Host), ports, names)
 
-	problems, err := m.addressProblems(ctx, cluster)
-	measuring.Wait()
-	f.add("the free disk space", diskProblems, diskErr)
+	problems, err := m.diskProblems(ctx, cluster, live)
+	f.add("the free disk space", problems, err)
+	problems, err = m.addressProblems(ctx, cluster)
 	f.add("the host's address", problems, err)
 	f.openFiles, problems, err = m.openFileLimit(ctx, cluster, live)
 	f.add("the limit on open files", problems, err)

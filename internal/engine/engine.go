@@ -33,7 +33,8 @@ const sshScheme = "ssh://"
 
 // Connect returns a client for a host's engine, without contacting the engine yet. The address can be a
 // Unix socket, a TCP address with or without TLS, or an SSH destination. For SSH, the client runs `ssh`
-// with the user's own configuration, and `docker system dial-stdio` on the host.
+// with the user's own configuration, and `docker system dial-stdio` on the host. All clients that
+// connect to a host at about the same time share one SSH login.
 //
 // If host.Engine is empty, Connect uses the same engine as the docker command, which is selected by
 // DOCKER_HOST or the current context. If host.Name is empty, host stands for the only engine of a stack

@@ -19,6 +19,7 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/sys/unix"
 
+	"warren/internal/wait"
 	"warren/topology"
 )
 
@@ -31,6 +32,8 @@ const (
 	// login that has died silently, such as when its host lost power. ssh's own ServerAliveInterval is not used
 	// for that, because it would also end a long backup or restore after a brief network failure.
 	sharingPeriod = 15 * time.Second
+	// loginWait limits how long a connection waits to share a login that is still in progress.
+	loginWait = 2 * time.Second
 	// sshConfigTimeout limits `ssh -G`, which can query DNS or run commands from the user's configuration.
 	sshConfigTimeout = 5 * time.Second
 	// socketParent contains the directory for the control sockets. os.TempDir is not used, because its path on
@@ -47,6 +50,7 @@ func sshClientOptions(host topology.Host) ([]client.Opt, error) {
 	socket := sync.OnceValue(func() string { return controlSocket(socketParent, destination, host.SSHOptions) })
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		expireLogin(socket())
+		awaitPendingLogin(ctx, socket())
 		// The user's options come first, because ssh uses the first value that it finds for each option.
 		options := slices.Concat(host.SSHOptions, sharingOptions(socket()))
 		helper, err := connhelper.GetConnectionHelperWithSSHOpts(host.Engine, options)
@@ -68,6 +72,37 @@ func sshClientOptions(host topology.Host) ([]client.Opt, error) {
 func expireLogin(socket string) {
 	if info, err := os.Lstat(socket); err == nil && time.Since(info.ModTime()) > sharingPeriod {
 		_ = os.Remove(socket) // An error means that another connection has just removed it.
+	}
+}
+
+// loginDeadlines maps the path of a control socket to the time until which it is worth waiting for the login
+// that this process has most recently started for it.
+var loginDeadlines = struct {
+	sync.Mutex
+	bySocket map[string]time.Time
+}{bySocket: map[string]time.Time{}}
+
+// awaitPendingLogin waits for a control socket to appear if another connection of this process is logging in.
+// Otherwise, it records that the caller is about to log in. Without this, all connections that are opened
+// before the first login has finished would log in separately.
+func awaitPendingLogin(ctx context.Context, socket string) {
+	socketExists := func(context.Context) error {
+		_, err := os.Lstat(socket)
+		return err
+	}
+	if socket == "" || socketExists(ctx) == nil {
+		return
+	}
+
+	loginDeadlines.Lock()
+	remaining := time.Until(loginDeadlines.bySocket[socket])
+	if remaining <= 0 {
+		loginDeadlines.bySocket[socket] = time.Now().Add(loginWait)
+	}
+	loginDeadlines.Unlock()
+	if remaining > 0 {
+		// If the socket does not appear, the caller logs in itself.
+		_ = wait.Within(ctx, remaining, 10*time.Millisecond, "the SSH login", socketExists)
 	}
 }
 

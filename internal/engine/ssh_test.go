@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/docker/cli/cli/connhelper/ssh"
@@ -46,6 +47,23 @@ func TestALoginIsOnlySharedForAShortTime(t *testing.T) {
 	require.NoError(t, os.Chtimes(socket, loggedIn, loggedIn))
 	expireLogin(socket)
 	assert.NoFileExists(t, socket)
+}
+
+func TestConnectionsWaitForALoginThatIsInProgress(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "socket")
+	synctest.Test(t, func(t *testing.T) {
+		waitTime := func() time.Duration {
+			start := time.Now()
+			awaitPendingLogin(t.Context(), socket)
+			return time.Since(start)
+		}
+		assert.Zero(t, waitTime(), "the first connection logs in")
+		assert.Equal(t, loginWait, waitTime(), "the second connection waits, but that login fails")
+		assert.Zero(t, waitTime(), "the third connection logs in again")
+
+		time.AfterFunc(loginWait/4, func() { assert.NoError(t, os.WriteFile(socket, nil, 0o600)) })
+		assert.Less(t, waitTime(), loginWait/2, "the fourth connection waits until that login has succeeded")
+	})
 }
 
 func TestTheUsersOwnSSHSettingsTakePrecedence(t *testing.T) {

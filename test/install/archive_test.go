@@ -136,6 +136,9 @@ func TestForgedArchivesChangeNothing(t *testing.T) {
 		ImageID: "sha256:" + strings.Repeat("0", 64), Nodes: []string{"rabbit1"},
 	}
 	stackFile := "stack/project/Pulumi." + u.stack + ".yaml"
+	harmlessFiles := map[string]string{
+		"stack/state.json": "{}", "stack/project/Pulumi.yaml": "name: b\nruntime: warren", stackFile: "config: {}",
+	}
 	// Each case maps the expected error to the path and contents of a malicious file in the archive.
 	for want, planted := range map[string][2]string{
 		"is not a plain relative path": {"stack/project/../../planted", "x"},
@@ -143,9 +146,7 @@ func TestForgedArchivesChangeNothing(t *testing.T) {
 		`sets "main" differently`:      {"stack/project/Pulumi.yaml", "name: b\nruntime: warren\nmain: /tmp"},
 		"add --trust":                  {stackFile, "config: {'warren:image': 'example.com/rabbitmq:4.3'}"},
 	} {
-		files := map[string]string{
-			"stack/state.json": "{}", "stack/project/Pulumi.yaml": "name: b\nruntime: warren", stackFile: "config: {}",
-		}
+		files := maps.Clone(harmlessFiles)
 		files[planted[0]] = planted[1]
 		forgeArchive(t, archive, recipient, header, files)
 		u.mustFail(want, "warren", "restore", archive, "--key", keyFile)
@@ -158,6 +159,7 @@ func TestForgedArchivesChangeNothing(t *testing.T) {
 
 	// The image that the archive names does not exist on the engine. Warren must not pull it, even if --image
 	// names it too.
+	forgeArchive(t, archive, recipient, header, harmlessFiles)
 	u.mustFail("It was not pulled", "warren", "backup", "--check", archive, "--key", keyFile)
 	u.mustFail("never pulls it", "warren", "backup", "--check", archive, "--key", keyFile, "--image",
 		header.Image)

@@ -137,10 +137,9 @@ func outcomeOf(test clusterTest, output []byte, testErr error) outcome {
 	}
 }
 
-// excerpt returns the parts of a test's output that are most likely to explain why it did not pass: the first
-// failed assertion, and the end. A CI server may keep nothing but the runner's own output. Each line of the
-// excerpt is indented, and starts with a newline.
-func excerpt(output []byte) string {
+// excerpt returns the lines of a test's output that are most likely to explain why it did not pass: the first
+// failed assertion, and the end. A CI server may keep nothing but the runner's own output.
+func excerpt(output []byte) []string {
 	const linesPerPart = 60
 	lines := strings.Split(strings.TrimSpace(string(output)), "\n")
 	endStart := max(0, len(lines)-linesPerPart)
@@ -152,9 +151,5 @@ func excerpt(output []byte) string {
 			break
 		}
 	}
-	var text strings.Builder
-	for _, line := range append(selected, lines[endStart:]...) {
-		fmt.Fprintf(&text, "\n    %.300s", line)
-	}
-	return text.String()
+	return append(selected, lines[endStart:]...)
 }

@@ -39,8 +39,8 @@ type result struct {
 	// Fingerprint identifies the code that was tested. See fingerprints.
 	Fingerprint string `json:"fingerprint"`
 
-	// logExcerpt is shown if the test has not passed. It is not saved.
-	logExcerpt string
+	// logExcerpt contains the lines that are shown if the test has not passed. It is not saved.
+	logExcerpt []string
 }
 
 func (r result) duration() time.Duration { return time.Duration(r.Seconds) * time.Second }

@@ -276,7 +276,10 @@ func (s *suite) runAndRecord(ctx context.Context, test clusterTest, env []string
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.report.Printf("%-8s %s after %s%s", result.Outcome, test.id(), result.duration(), result.logExcerpt)
+	s.report.Printf("%-8s %s after %s", result.Outcome, test.id(), result.duration())
+	for _, line := range result.logExcerpt {
+		s.report.Printf("    %.300s", strings.ReplaceAll(line, "\t", "  "))
+	}
 	s.record.results[test.id()] = result
 	return result.Outcome, s.save()
 }

@@ -215,9 +215,10 @@ func TestASharedStackIsReusedUnlessATestHasFailedOnIt(t *testing.T) {
 
 func TestTheExcerptContainsTheFirstFailureAndTheEnd(t *testing.T) {
 	noise := strings.Repeat("a log line\n", 500)
-	text := excerpt([]byte(noise + "Error Trace: up_test.go:1\n" + noise + "--- FAIL: TestUp\n"))
-	assert.Regexp(t, `(?s)^\n +Error Trace: up_test.go:1\n.*--- FAIL: TestUp$`, text)
-	assert.Less(t, len(text), len(noise))
+	lines := excerpt([]byte(noise + "Error Trace: up_test.go:1\n" + noise + "--- FAIL: TestUp\n"))
+	assert.Equal(t, "Error Trace: up_test.go:1", lines[0])
+	assert.Equal(t, "--- FAIL: TestUp", lines[len(lines)-1])
+	assert.Less(t, len(lines), 500)
 }
 
 func TestOnlyAnExplicitPassCounts(t *testing.T) {

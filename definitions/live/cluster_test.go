@@ -21,6 +21,7 @@ import (
 	"warren/definitions/live"
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/test/livestack"
 	"warren/test/livetest"
 )
 
@@ -203,10 +204,12 @@ func requireLoginRefused(t *testing.T, c *cluster.Cluster, user, password, vhost
 		}))
 }
 
+// This test has its own stack, because it enables plugins and removes the deployment's definitions.
+//
 //cluster:long
-//cluster:shared
 func TestLargeApplication(t *testing.T) {
-	c := livetest.Open(t)
+	c := livetest.Connect(t, livestack.New(t, map[string]any{"warren:memoryLimit": "1GiB"}).MustUp())
+	livetest.WaitHealthy(t, c)
 	enablePlugins(t, c)
 	pruneAll(t, c) // Remove the definitions that the deployment declared.
 	t.Cleanup(func() { deleteTestDefinitions(c) })

@@ -21,7 +21,6 @@ import (
 // anything.
 //
 //cluster:long
-//cluster:shared
 func TestTutorialsSetupRuns(t *testing.T) {
 	stack := livestack.New(t, map[string]any{
 		"warren:image": "warren/rabbitmq:3.10", "warren:application": "examples/application/tutorial.yaml",

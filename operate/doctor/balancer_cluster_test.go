@@ -59,6 +59,7 @@ done`
 // TestTheLoadBalancerFollowsReadiness disrupts a node in several ways, and checks that its agent or HAProxy
 // detects each of them.
 //
+//cluster:long
 //cluster:shared
 func TestTheLoadBalancerFollowsReadiness(t *testing.T) {
 	c := livetest.Open(t)

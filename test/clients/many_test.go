@@ -53,6 +53,7 @@ func (load clusterLoad) cpuSince(before clusterLoad) (used time.Duration) {
 // After the node that hosts the queue leaders is killed, all producers must quickly get confirms again,
 // with at most two new connections each.
 //
+//cluster:long
 //cluster:shared
 func TestManyClients(t *testing.T) {
 	const queues, consumersPerClient = 10, 100

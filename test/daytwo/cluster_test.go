@@ -170,9 +170,12 @@ func TestUpgrade(t *testing.T) {
 // requires.
 func imageWithoutFlags(t *testing.T) string {
 	t.Helper()
-	const name = "warren/rabbitmq:test-without-flags"
+	// The name and the label are unique, because another test may use such an image at the same time.
+	id := strings.ToLower(rand.Text())
+	name := "warren/rabbitmq:test-without-flags-" + id
 	build := exec.CommandContext(t.Context(), "docker", "build", "--quiet", "--tag", name, "-")
-	build.Stdin = strings.NewReader("FROM " + topology.DefaultImage + "\nENV RABBITMQ_FEATURE_FLAGS=\n")
+	build.Stdin = strings.NewReader("FROM " + topology.DefaultImage + "\nENV RABBITMQ_FEATURE_FLAGS=\nLABEL test=" +
+		id + "\n")
 	output, err := build.CombinedOutput()
 	require.NoError(t, err, string(output))
 	t.Cleanup(func() {

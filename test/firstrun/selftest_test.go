@@ -29,6 +29,7 @@ const (
 	neededForMessages = "rabbit_fifo:checkout_message_bytes"
 )
 
+//cluster:long
 func TestSelfTest(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	client, err := engine.Connect(topology.Host{})
@@ -59,13 +60,10 @@ func TestSelfTest(t *testing.T) {
 	require.NoError(t, err)
 
 	wantFailuresByInternal := map[string][]topology.Feature{
-		neededForMessages: {topology.FeatureMessages, topology.FeatureBackup},
-	}
-	// Each image takes half a minute, so -short tests only the first.
-	if !testing.Short() {
-		wantFailuresByInternal[neededForDeployments] = []topology.Feature{topology.FeatureDeployment}
-		wantFailuresByInternal[neededForRestores] = []topology.Feature{topology.FeatureBackup}
-		wantFailuresByInternal[neededForElections] = []topology.Feature{topology.FeaturePromptElection}
+		neededForMessages:    {topology.FeatureMessages, topology.FeatureBackup},
+		neededForDeployments: {topology.FeatureDeployment},
+		neededForRestores:    {topology.FeatureBackup},
+		neededForElections:   {topology.FeaturePromptElection},
 	}
 	for name, want := range wantFailuresByInternal {
 		image := buildImage(t, "broken", topology.DefaultImage, "RENAME="+name)

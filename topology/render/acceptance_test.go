@@ -117,6 +117,8 @@ func TestNodesRefuseABrokenFile(t *testing.T) {
 
 // Every release series must interpret the rendered memory and disk limits as intended. In addition, an idle
 // node must use less memory than the lowest memory high watermark that Warren accepts.
+//
+//cluster:long
 func TestNodesApplyTheRenderedLimits(t *testing.T) {
 	docker := newDocker(t)
 	for series, image := range imageOfSeries {

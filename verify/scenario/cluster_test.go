@@ -27,12 +27,13 @@ import (
 )
 
 // newClusterRig returns a rig, which sets up the queue and the traffic for a scenario. It uses a quorum
-// queue, and publishes on every path (every way in which clients can connect).
+// queue, and publishes on every path (every way in which clients can connect). At twice the rate, two
+// stacks saturate two cores, and a node then takes minutes to boot.
 func newClusterRig(c *cluster.Cluster) ClusterRig {
 	return ClusterRig{
 		Cluster: c,
 		Queue:   traffic.Queue{Type: "quorum"},
-		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 100, Size: 256},
+		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 50, Size: 256},
 	}
 }
 
@@ -196,6 +197,7 @@ func TestClassicQueueWhoseDiskIsLostLosesMessages(t *testing.T) {
 	requireLost(t, result)
 }
 
+//cluster:long
 //cluster:shared
 func TestProducerWithoutConfirmsLosesMessages(t *testing.T) {
 	c := livetest.Open(t)
@@ -241,6 +243,7 @@ func TestFaultWithoutEffectIsAnErrorOnTheCluster(t *testing.T) {
 // An interrupted scenario heals its fault. That must also work if the interrupt arrives while the Docker
 // engine is stopping a node, because the engine goes on stopping the node after the request is canceled.
 //
+//cluster:long
 //cluster:shared
 func TestInterruptedScenarioLeavesAHealthyCluster(t *testing.T) {
 	c := livetest.Open(t)

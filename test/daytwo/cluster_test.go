@@ -174,8 +174,8 @@ func imageWithoutFlags(t *testing.T) string {
 	id := strings.ToLower(rand.Text())
 	name := "warren/rabbitmq:test-without-flags-" + id
 	build := exec.CommandContext(t.Context(), "docker", "build", "--quiet", "--tag", name, "-")
-	build.Stdin = strings.NewReader("FROM " + topology.DefaultImage + "\nENV RABBITMQ_FEATURE_FLAGS=\nLABEL test=" +
-		id + "\n")
+	dockerfile := "FROM " + topology.DefaultImage + "\nENV RABBITMQ_FEATURE_FLAGS=\nLABEL test=" + id + "\n"
+	build.Stdin = strings.NewReader(dockerfile)
 	output, err := build.CombinedOutput()
 	require.NoError(t, err, string(output))
 	t.Cleanup(func() {

@@ -175,9 +175,13 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		assert.Equal(t, cluster.StateUnreachable, status.Nodes[2].State)
 		assert.True(t, status.Nodes[0].AMQP && status.Nodes[1].AMQP)
 
-		// A deployment that changes nothing succeeds while h3 is down, even with a plain `pulumi up`.
-		s.UpExpectingNoChanges()
+		// A deployment that changes nothing succeeds while h3 is down, even with a plain `pulumi up`. Its only
+		// update gives the Docker provider of h3 a placeholder address.
 		before := nodeContainerIDs(t, c, "h1", "h2")
+		result, err := s.Up(t.Context())
+		require.NoError(t, err)
+		changes := *result.Summary.ResourceChanges
+		assert.Equal(t, map[string]int{"update": 1, "same": changes["same"]}, changes)
 		// Any change that would restart a node must be refused while h3 is down.
 		_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**Container::rabbit1"}))
 		require.ErrorContains(t, err, "would be restarted")

@@ -162,9 +162,9 @@ func (s *Stack) Preview(ctx context.Context) error {
 	return s.runOperation(ctx, "preview")
 }
 
-// Up provides the stack's images, creates or updates the stack, and selects it in Pulumi. For
-// a protected stack, Up shows the changes and asks for confirmation. Without a terminal, it refuses a
-// deployment that would disrupt a protected stack.
+// Up provides the stack's images, creates or updates the stack, and selects it in Pulumi. For a protected
+// stack, Up shows the changes and asks for confirmation. Without a terminal, it refuses a deployment that
+// would disrupt a protected stack.
 func (s *Stack) Up(ctx context.Context) error {
 	if err := s.CheckRestored(); err != nil {
 		return err

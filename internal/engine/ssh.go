@@ -9,7 +9,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -40,6 +42,9 @@ const (
 	// macOS is too long for a socket.
 	socketParent = "/tmp"
 )
+
+// sharingOption matches the names of the ssh options that control whether a login is shared.
+var sharingOption = regexp.MustCompile(`(?i)control(master|path)`)
 
 // sshClientOptions returns the options of a client that reaches its engine through the ssh command.
 func sshClientOptions(host topology.Host) ([]client.Opt, error) {
@@ -117,9 +122,13 @@ func sharingOptions(socket string) []string {
 }
 
 // controlSocket returns the path of the control socket for a destination. It returns an empty string if the
-// user's own configuration already shares logins, or if there is no safe place for the socket below parent.
-// Warren then works without sharing, but more slowly.
+// user's own configuration decides whether logins are shared, or if there is no safe place for the socket
+// below parent. Warren then works without sharing, but more slowly.
 func controlSocket(parent string, destination *ssh.Spec, userOptions []string) string {
+	// The output of `ssh -G` does not show whether sharing has been turned off explicitly.
+	if sharingOption.MatchString(strings.Join(userOptions, " ")) {
+		return ""
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), sshConfigTimeout)
 	defer cancel()
 	// With -G, ssh prints the configuration that it would use for the destination, and does not connect.

@@ -4,7 +4,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -67,13 +66,9 @@ func TestConnectionsWaitForALoginThatIsInProgress(t *testing.T) {
 }
 
 func TestTheUsersOwnSSHSettingsTakePrecedence(t *testing.T) {
-	assert.Empty(t, socketFor(t, t.TempDir(), "ssh://root@192.0.2.1", "-o", "ControlPath=/tmp/mine"))
-
-	optOut := []string{"-G", "-F", "none", "-o", "ControlPath=none"}
-	args := slices.Concat(optOut, sharingOptions("/tmp/socket"), []string{"192.0.2.1"})
-	config, err := exec.CommandContext(t.Context(), "ssh", args...).Output()
-	require.NoError(t, err)
-	assert.NotContains(t, string(config), "/tmp/socket")
+	for _, options := range [][]string{{"-S", "/tmp/mine"}, {"-o", "ControlPath=none"}, {"-ocontrolmaster=no"}} {
+		assert.Empty(t, socketFor(t, t.TempDir(), "ssh://root@192.0.2.1", options...), "%q", options)
+	}
 }
 
 func TestLoginsAreNotSharedThroughAnUnsafeDirectory(t *testing.T) {

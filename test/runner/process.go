@@ -95,7 +95,7 @@ func (p *testProcesses) compile(ctx context.Context, pkg string, log io.Writer) 
 	if _, err := os.Stat(binary); err == nil {
 		return binary, nil
 	}
-	// Like `go test` itself, omit the debugging information, which halves the time to link.
+	// Like `go test` itself, omit the debugging information, which makes linking faster.
 	args := []string{"test", "-c", "-tags", "cluster", "-vet=off", "-ldflags=-s -w", "-o", binary}
 	return binary, newCommand(ctx, log, nil, "go", append(args, importPath(pkg))...).Run()
 }

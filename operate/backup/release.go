@@ -1,13 +1,10 @@
 package backup
 
 import (
-	"bufio"
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -17,11 +14,9 @@ import (
 	"warren/internal/plan"
 	"warren/internal/progress"
 	"warren/internal/rabbitmq"
-	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/messages"
-	"warren/topology"
 )
 
 // stallTimeout is how long a restore waits for a queue that makes no progress.
@@ -97,24 +92,25 @@ func (r *checkpoint) releaseAll(
 	if len(queues)+len(r.Declarations) == 0 {
 		return r.finalReport(nil), nil
 	}
-	keepAlive, err := keepQueuesAlive(ctx, c, r.Declarations, queues)
-	if err != nil {
-		return Report{}, err
-	}
-	defer keepAlive.Close()
 	broker := messages.OnCluster(c)
 	defer broker.Close()
 	reasonByQueue := map[plan.QueueID]string{}
-	for i := range r.HeldQueues {
-		h := &r.HeldQueues[i]
-		if h.Done {
-			continue
+	err := keepQueuesAlive(ctx, c, r.Declarations, queues, func(ctx context.Context) error {
+		for i := range r.HeldQueues {
+			h := &r.HeldQueues[i]
+			if h.Done {
+				continue
+			}
+			reason, err := r.release(ctx, broker, h, target, progress)
+			if err != nil {
+				return fmt.Errorf("moving back the messages of %s: %w", formatQueues([]plan.QueueID{h.QueueID}, 1), err)
+			}
+			reasonByQueue[h.QueueID] = reason
 		}
-		reasonByQueue[h.QueueID], err = r.release(ctx, broker, h, target, progress)
-		if err != nil {
-			err = fmt.Errorf("moving back the messages of %s: %w", formatQueues([]plan.QueueID{h.QueueID}, 1), err)
-			return Report{}, errors.Join(err, r.save(target))
-		}
+		return nil
+	})
+	if err != nil {
+		return Report{}, errors.Join(err, r.save(target))
 	}
 	if err := r.save(target); err != nil {
 		return Report{}, err
@@ -232,34 +228,6 @@ func awaitReady(ctx context.Context, broker *messages.Broker, name rabbitmq.Queu
 			return nil
 		})
 	return q.Ready, err
-}
-
-// keepQueuesAlive redeclares the queues in checkpoint.Declarations, which were removed from the restored
-// data because they would have expired. It keeps both the redeclared queues and those in the queues
-// argument from expiring, until the result is closed or this process exits.
-//
-// One node keeps resetting the queues' expiry timers for as long as a marker file exists in its container.
-// A shell creates that file, and removes it when the shell's standard input is closed.
-func keepQueuesAlive(
-	ctx context.Context, c *cluster.Cluster, declarations []string, queues []plan.QueueID,
-) (io.Closer, error) {
-	file := "/tmp/warren-restore-" + rand.Text()
-	request := map[string]any{"declarations": nonNil(declarations), "queues": nonNil(queues), "file": file}
-	return cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (io.Closer, error) {
-		docker := c.DockerOn(node.Host)
-		shell, err := docker.Pipe(ctx, node.Container, "sh", "-c", `touch "$0" && echo && read _; rm -f "$0"`, file)
-		if err != nil {
-			return nil, err
-		}
-		// The shell prints a newline once it has created the file.
-		if _, err := bufio.NewReader(shell).ReadByte(); err != nil {
-			return nil, errors.Join(fmt.Errorf("creating %s: %w", file, err), shell.Close())
-		}
-		if err := c.Call(ctx, node, erlang.Replicas("keep_queues_alive", request), nil); err != nil {
-			return nil, errors.Join(fmt.Errorf("declaring the queues that expire: %w", err), shell.Close())
-		}
-		return shell, nil
-	})
 }
 
 func deleteVHost(ctx context.Context, c *cluster.Cluster, name string) error {

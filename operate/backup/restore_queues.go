@@ -81,17 +81,21 @@ func (a *Archive) RestoreQueues(
 	if err := declare(); err != nil {
 		return report, err
 	}
-	keepAlive, err := keepQueuesAlive(ctx, c, nil, ids)
-	if err != nil {
-		return report, err
-	}
-	defer keepAlive.Close()
-	err = errors.Join(checkCapacity(ctx, liveBroker, sources),
-		checkDeadLetterTargets(ctx, c, liveBroker, sources))
-	if err != nil {
-		return report, fmt.Errorf("no message was restored: %w", err)
-	}
+	err = keepQueuesAlive(ctx, c, nil, ids, func(ctx context.Context) error {
+		err := errors.Join(checkCapacity(ctx, liveBroker, sources),
+			checkDeadLetterTargets(ctx, c, liveBroker, sources))
+		if err != nil {
+			return fmt.Errorf("no message was restored: %w", err)
+		}
+		return restoreSources(ctx, liveBroker, sources, &report, progress)
+	})
+	return report, err
+}
 
+// restoreSources transfers the messages of all sources to the running cluster, and counts them in report.
+func restoreSources(
+	ctx context.Context, live *messages.Broker, sources []sourceQueue, report *Report, progress progress.Func,
+) error {
 	// Restore in two passes. Queues with messages that will expire soon (see replica.Due) come last. If such a
 	// message is dead-lettered to another restored queue, it is then enqueued behind that queue's own
 	// messages.
@@ -100,12 +104,12 @@ func (a *Archive) RestoreQueues(
 			if q.Due != due {
 				continue
 			}
-			if err := q.restore(ctx, liveBroker, report.count(q.QueueID), progress); err != nil {
-				return report, err
+			if err := q.restore(ctx, live, report.count(q.QueueID), progress); err != nil {
+				return err
 			}
 		}
 	}
-	return report, nil
+	return nil
 }
 
 // queuesByNode returns the manifest's entries for the given queues, grouped by node.

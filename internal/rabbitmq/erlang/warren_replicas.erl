@@ -437,12 +437,13 @@ has_tree(State) ->
 
 %% keep_queues_alive runs in the restored cluster. It redeclares the queues that seal has removed, and then
 %% prevents them and the other listed queues from expiring for as long as File exists. A message's TTL
-%% restarts when the message is put back, so its queue's expiry timer must restart too.
+%% restarts when the message is put back, so its queue's expiry timer must restart too. It returns the number
+%% of queues that would otherwise expire.
 keep_queues_alive(Request) ->
     #{<<"declarations">> := Declarations, <<"queues">> := Names, <<"file">> := File} = Request,
-    lists:foreach(fun(Declaration) -> keep_alive(redeclare(decode(Declaration)), File) end, Declarations),
-    _ = [keep_alive(Q, File) || Name <- Names, {ok, Q} <- [rabbit_amqqueue:lookup(resource(Name))]],
-    #{}.
+    Redeclared = [keep_alive(redeclare(decode(Declaration)), File) || Declaration <- Declarations],
+    Existing = [keep_alive(Q, File) || Name <- Names, {ok, Q} <- [rabbit_amqqueue:lookup(resource(Name))]],
+    length([Process || Process <- Redeclared ++ Existing, is_pid(Process)]).
 
 redeclare({Old, Exchanges, Bindings}) ->
     Name = amqqueue:get_name(Old),

@@ -126,6 +126,9 @@ func (f *benchFlags) run(ctx context.Context, stdout, stderr io.Writer) error {
 	if run.Failed() {
 		return errors.New("some measurements failed")
 	}
+	if len(run.Broken()) > 0 {
+		return errors.New("some targets are not met")
+	}
 	return nil
 }
 

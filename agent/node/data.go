@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"warren/internal/plan"
@@ -29,6 +30,15 @@ func (d nodeData) identityFile() string { return filepath.Join(d.volumePath, top
 
 // serialFile returns the path of the file in which RabbitMQ counts its boots.
 func (d nodeData) serialFile() string { return filepath.Join(d.directory(), "rabbit_serial") }
+
+// freeDisk returns the number of free bytes on the volume's disk, or 0 if it cannot be measured.
+func (d nodeData) freeDisk() int64 {
+	var disk syscall.Statfs_t
+	if err := syscall.Statfs(d.volumePath, &disk); err != nil {
+		return 0
+	}
+	return int64(disk.Bavail * uint64(disk.Bsize))
+}
 
 // exists reports whether the data directory contains any files. A directory that cannot be read counts as
 // containing data.

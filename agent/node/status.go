@@ -91,7 +91,7 @@ func (a *Agent) status() peer.Status {
 	status.Node = &peer.Node{
 		Name: string(a.desired.Self), Booting: status.Phase == peer.Running && !a.hasBooted.Load(),
 		HasData: a.data.initialized(), ClusterID: origin.ClusterID, Version: origin.Version,
-		QueuesStopped: a.healthState().queuesStopped(),
+		QueuesStopped: a.healthState().queuesStopped(), FreeDisk: a.data.freeDisk(),
 	}
 	return status
 }

@@ -44,12 +44,14 @@ func startAgents(t *testing.T, names ...plan.NodeName) (testAgents []*Agent, ser
 
 func TestStatus(t *testing.T) {
 	testAgents, _ := startAgents(t, "rabbit@rabbit1")
+	testAgents[0].data.volumePath = t.TempDir()
 	testAgents[0].store.setPhase(peer.Stopping, "some reason")
 	status, err := testAgents[0].peers.Status(t.Context(), "rabbit1")
 	require.NoError(t, err)
 	assert.Equal(t, peer.Stopping, status.Phase)
 	assert.Equal(t, "some reason", status.Reason)
 	assert.Equal(t, "rabbit@rabbit1", status.Node.Name)
+	assert.Positive(t, status.Node.FreeDisk)
 }
 
 func TestMetricsIncludePhaseAndTime(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/plan"
 	"warren/test/enginetest"
 	"warren/test/livestack"
 	"warren/topology"
@@ -112,6 +113,31 @@ func TestTheDiskOfARemoteEngineIsChecked(t *testing.T) {
 	docker.diskProbeOutput = "stat: not found\n"
 	assert.NoError(t, runPreflight(t, docker.Fake, topology.Config{}),
 		"a check that cannot run must not block the deployment")
+}
+
+func TestARunningNodeReportsTheFreeDiskSpace(t *testing.T) {
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{})
+	require.NoError(t, err)
+	node := cluster.Nodes[0]
+	const reported, probed = 5000, 1000 * 4096
+	for name, c := range map[string]struct {
+		container Container
+		want      int64
+	}{
+		"its data is in a volume":          {Container{Running: true}, reported},
+		"its data is on a disk of its own": {Container{Running: true, DataDirectory: "/srv/data"}, probed},
+		"it has stopped":                   {Container{}, probed},
+	} {
+		docker := newLimitedEngine(t, false)
+		docker.diskProbeOutput = "1000 4096\n"
+		live := &LiveState{
+			Containers: map[ObjectKey]Container{{"", cluster.ContainerName(node)}: c.container},
+			Observed:   plan.State{Nodes: []plan.Node{{Name: plan.NodeName(node.NodeName()), FreeDisk: reported}}},
+		}
+		free, err := machine{Client: docker.Client()}.freeDisk(t.Context(), cluster, live)
+		require.NoError(t, err, name)
+		assert.Equal(t, c.want, free, name)
+	}
 }
 
 func TestNameConflictsAreRefused(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"warren/internal/engine"
+	"warren/internal/plan"
 	"warren/topology"
 	"warren/topology/certificate"
 )
@@ -302,7 +303,7 @@ func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []
 }
 
 // freeDisk returns the number of free bytes on the disk where the engine stores its volumes.
-func (m machine) freeDisk(ctx context.Context, image string, live *LiveState) (int64, error) {
+func (m machine) freeDisk(ctx context.Context, cluster *topology.Cluster, live *LiveState) (int64, error) {
 	if m.IsLocal() {
 		// Statfs fails if the engine runs in a virtual machine, as with Docker Desktop, or if the user has no
 		// access to the directory. A container has to measure the disk in that case.
@@ -311,17 +312,23 @@ func (m machine) freeDisk(ctx context.Context, image string, live *LiveState) (i
 			return int64(fs.Bavail * uint64(fs.Bsize)), nil
 		}
 	}
-	for key, c := range live.Containers {
-		hasDataInVolume := c.Role == topology.RoleNode && c.DataDirectory == ""
-		if key.Host != m.Host || !c.Running || !hasDataInVolume {
-			continue
-		}
-		// This fails if the container is paused or is being restarted.
-		if free, err := m.FreeDiskIn(ctx, c.ID, topology.DataPath); err == nil {
-			return free, nil
+	if free := live.freeVolumeDisk(cluster, m.Host); free > 0 {
+		return free, nil
+	}
+	return m.FreeDisk(ctx, cluster.Image, "")
+}
+
+// freeVolumeDisk returns the number of free bytes on the disk with a host's volumes, as reported by a node
+// that stores its data there. It returns 0 if no such node has reported it.
+func (s *LiveState) freeVolumeDisk(cluster *topology.Cluster, host string) int64 {
+	for _, n := range cluster.Nodes {
+		c := s.Containers[ObjectKey{host, cluster.ContainerName(n)}]
+		observed, _ := s.Observed.Node(plan.NodeName(n.NodeName()))
+		if c.Running && c.DataDirectory == "" && observed.FreeDisk > 0 {
+			return observed.FreeDisk
 		}
 	}
-	return m.FreeDisk(ctx, image, "")
+	return 0
 }
 
 // diskProblems checks the free space on Docker's disk, unless the host's nodes have a data directory.
@@ -332,7 +339,7 @@ func (m machine) diskProblems(
 		return nil, nil
 	}
 	need := neededDisk(cluster, m.Host)
-	free, err := m.freeDisk(ctx, cluster.Image, live)
+	free, err := m.freeDisk(ctx, cluster, live)
 	if err != nil || free >= need {
 		return nil, err
 	}

@@ -60,32 +60,14 @@ func (c *Client) FreeDisk(ctx context.Context, image, directory string) (int64, 
 		probeMount.Type = mount.TypeBind
 		probeMount.Source = directory
 	}
+	// The command prints the number of free blocks, and their size.
+	command := []string{"stat", "-f", "-c", "%a %S", probeMount.Target}
 	result, err := c.Run(ctx,
-		&container.Config{Image: image, Entrypoint: freeDiskCommand(probeMount.Target)},
+		&container.Config{Image: image, Entrypoint: command},
 		&container.HostConfig{NetworkMode: network.NetworkNone, Mounts: []mount.Mount{probeMount}})
 	if err != nil {
 		return 0, err
 	}
-	return parseFreeDisk(result)
-}
-
-// FreeDiskIn returns the number of free bytes in a directory of a running container. It is much faster than
-// [Client.FreeDisk], which has to start a container.
-func (c *Client) FreeDiskIn(ctx context.Context, containerName, directory string) (int64, error) {
-	result, err := c.Exec(ctx, containerName, freeDiskCommand(directory)...)
-	if err != nil {
-		return 0, err
-	}
-	return parseFreeDisk(result)
-}
-
-// freeDiskCommand returns a command that prints the number of free blocks in a directory, and their size.
-func freeDiskCommand(directory string) []string {
-	return []string{"stat", "-f", "-c", "%a %S", directory}
-}
-
-// parseFreeDisk converts the output of freeDiskCommand to bytes.
-func parseFreeDisk(result Result) (int64, error) {
 	var blocks, blockSize int64
 	if _, err := fmt.Sscan(result.Output(), &blocks, &blockSize); err != nil {
 		return 0, fmt.Errorf("parsing the free disk space from %q: %w", result.Output(), err)

@@ -454,12 +454,13 @@ func TestADrainedNodeInAClusterOfItsOwn(t *testing.T) {
 
 func TestAgentsReportVolumeContents(t *testing.T) {
 	cluster := &fakeObservedCluster{agents: map[string]peer.Status{
-		r1: {Phase: peer.Preparing, Node: &peer.Node{Name: r1}},
+		r1: {Phase: peer.Preparing, Node: &peer.Node{Name: r1, FreeDisk: 1000}},
 		r2: {Phase: peer.Stopping, Node: &peer.Node{Name: r2, HasData: true, ClusterID: "id-1", Version: "4.3.6"}},
 	}, now: time.Unix(0, 0)}
 	state := cluster.observer().Observe(t.Context())
 	assert.True(t, state.Nodes[0].HasData.Is(false))
 	assert.True(t, state.Nodes[0].ClusterID.Is(""), "an empty node is in no cluster")
+	assert.EqualValues(t, 1000, state.Nodes[0].FreeDisk)
 	assert.True(t, state.Nodes[1].HasData.Is(true))
 	assert.True(t, state.Nodes[1].ClusterID.Is("id-1"))
 	assert.True(t, state.Nodes[1].Stopping)

@@ -61,6 +61,7 @@ func interpret(p Probe) *probedNode {
 		n.Stopping = p.Agent.Phase == peer.Stopping
 		if agentReport := p.Agent.Node; agentReport != nil {
 			n.HasData = plan.Known(agentReport.HasData)
+			n.FreeDisk = agentReport.FreeDisk
 			id.Version = agentReport.Version
 			if !agentReport.HasData || agentReport.ClusterID != "" {
 				n.ClusterID = plan.Known(agentReport.ClusterID)

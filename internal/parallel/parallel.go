@@ -20,13 +20,8 @@ func Each[T any](elements []T, do func(T) error) error {
 
 // All is like [Each], but joins the errors of all calls, in the order of the elements.
 func All[T any](elements []T, do func(T) error) error {
-	errs := make([]error, len(elements))
-	var wg sync.WaitGroup
-	for i, element := range elements {
-		wg.Go(func() { errs[i] = do(element) })
-	}
-	wg.Wait()
-	return errors.Join(errs...)
+	_, err := Map(elements, func(element T) (struct{}, error) { return struct{}{}, do(element) })
+	return err
 }
 
 // Map calls get concurrently for every element, and returns the results in the order of the elements. Like

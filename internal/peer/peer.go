@@ -60,6 +60,9 @@ type Node struct {
 	// QueuesStopped is true if RabbitMQ is running but the node's queue replicas have stopped. Only restarting
 	// the node brings them back.
 	QueuesStopped bool `json:"withoutQueues,omitempty"`
+	// FreeDisk is the number of free bytes on the disk that contains the node's data. It is 0 if it could not
+	// be measured.
+	FreeDisk int64 `json:"freeDisk,omitempty"`
 }
 
 // timeout limits a status request. It is short, because agents respond from memory.

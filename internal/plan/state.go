@@ -123,6 +123,8 @@ type Node struct {
 	Unreachable bool `json:"unreachable,omitempty"`
 	// Alarms lists the resource alarms in effect on the node: "memory" or "disk".
 	Alarms []string `json:"alarms,omitempty"`
+	// FreeDisk is the number of free bytes on the disk that contains the node's data, or 0 if it is unknown.
+	FreeDisk int64 `json:"freeDisk,omitempty"`
 
 	// The remaining fields come from Docker and Pulumi, so they are only known when a deployment observes the
 	// cluster.

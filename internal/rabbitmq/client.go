@@ -25,6 +25,7 @@ type Config struct {
 	Locate    func(host string, port int) (address string, overTLS bool, err error)
 	Transport *http.Transport
 	// Tools runs RabbitMQ's command-line tools, for the operations that the management API does not offer.
+	// If it is nil, those operations return an error.
 	Tools Tools
 	// Timeout limits an ordinary request, in case the node is frozen. ListTimeout limits a request for the
 	// list of all queues.
@@ -41,7 +42,12 @@ type Client struct {
 }
 
 // New returns a client with the given configuration.
-func New(config Config) *Client { return &Client{config: config} }
+func New(config Config) *Client {
+	if config.Tools == nil {
+		config.Tools = noTools{}
+	}
+	return &Client{config: config}
+}
 
 // StatusError is an unsuccessful response from the management API. It contains no secrets.
 type StatusError struct {

@@ -157,6 +157,18 @@ func TestFailedUserRestoreIsAnError(t *testing.T) {
 	assert.NotContains(t, err.Error(), topology.Secrets{ErlangCookie: cookie}.AgentPassword())
 }
 
+// A deployment logs in as the agent without having the command-line tools. Its password is wrong if the
+// Erlang cookie has been changed.
+func TestARejectedUserIsAnErrorWithoutTools(t *testing.T) {
+	server := httptest.NewServer(&fakeAPI{password: "another"})
+	defer server.Close()
+	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, server.Listener.Addr().String())
+	}
+	_, err := rabbitmq.ForAgent(cookie, nil, dial).LostReplicas(t.Context(), node)
+	assert.True(t, rabbitmq.IsUnauthorized(err), err)
+}
+
 func TestTheAgentGetsPermissionsInEveryVirtualHost(t *testing.T) {
 	s := &fakeAPI{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword()}
 	client, _ := newTestClient(t, s)

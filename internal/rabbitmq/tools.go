@@ -48,6 +48,13 @@ type Tools interface {
 	Run(ctx context.Context, command Command) (output string, err error)
 }
 
+// noTools is the Tools of a client that can only use the management API.
+type noTools struct{}
+
+func (noTools) Run(_ context.Context, command Command) (string, error) {
+	return "", fmt.Errorf("%s is not available to this client", command.Tool)
+}
+
 // LocalTools runs the command-line tools on the local machine.
 type LocalTools struct {
 	// Start and Wait, if set, are called instead of the exec.Cmd methods with the same names. They are needed

@@ -91,13 +91,14 @@ func TestHostileCallersAndNames(t *testing.T) {
 		if err := json.Unmarshal(body, &listed); err != nil {
 			return err
 		}
-		replicated := 0
-		for _, q := range listed {
-			// The integer division counts a queue only if it has all three replicas.
-			replicated += len(q.Members) / 3
+		// The list also contains the queues of the stack's own definitions.
+		if len(listed) < queueCount {
+			return fmt.Errorf("only %d of %d queues are listed: %s", len(listed), queueCount, body)
 		}
-		if replicated != queueCount {
-			return fmt.Errorf("%d of %d queues have three replicas: %s", replicated, queueCount, body)
+		for _, q := range listed {
+			if len(q.Members) != 3 {
+				return fmt.Errorf("a queue has %d replicas: %s", len(q.Members), body)
+			}
 		}
 		return nil
 	})

@@ -56,6 +56,10 @@ func CleanUp(t *testing.T, remove func()) {
 // cleanUpTime is the time that is reserved for the cleanups before `go test` would abort the process.
 const cleanUpTime = 2 * time.Minute
 
+// engineSettleTime is how long the cleanups wait after the test's processes have been killed. An engine
+// finishes creating a container even if its client is gone, and has no way to list such requests.
+const engineSettleTime = 5 * time.Second
+
 // shortlyBeforeTimeout returns a channel that receives a value when only the time for the cleanups is left
 // until the timeout of `go test`. It returns nil if there is no timeout.
 func shortlyBeforeTimeout(t *testing.T) <-chan time.Time {
@@ -83,6 +87,7 @@ func cleanUpOnAbort(interrupts <-chan os.Signal, timeout <-chan time.Time) {
 	}
 	cleanups.Lock() // Never unlock, so that no test can finish or register another cleanup.
 	killDescendants(os.Getpid())
+	time.Sleep(engineSettleTime)
 	var removing sync.WaitGroup
 	for _, remove := range cleanups.all {
 		removing.Go(remove)

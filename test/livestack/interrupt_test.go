@@ -22,7 +22,7 @@ func TestATestThatTimesOutCleansUp(t *testing.T) {
 
 	file := filepath.Join(t.TempDir(), "container")
 	require.NoError(t, os.WriteFile(file, nil, 0o600))
-	subprocess := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=10s")
+	subprocess := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=30s")
 	subprocess.Env = append(os.Environ(), fileVariable+"="+file)
 	output, err := subprocess.CombinedOutput()
 

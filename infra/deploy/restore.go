@@ -63,9 +63,6 @@ func (s *Stack) LockForRestore(ctx context.Context) (*RestoreTarget, error) {
 	if err := s.checkHosts(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.removeStaleLocks(ctx); err != nil {
-		return nil, err
-	}
 
 	lock, err := os.Open(s.workDir)
 	if err != nil {
@@ -75,6 +72,10 @@ func (s *Stack) LockForRestore(ctx context.Context) (*RestoreTarget, error) {
 	if errors.Is(err, syscall.EWOULDBLOCK) {
 		return nil, errors.Join(fmt.Errorf("another restore or recovery of stack %s is running", s.name),
 			lock.Close())
+	}
+	// Check Pulumi's lock second, because another restore also holds that lock while it deploys the stack.
+	if err := s.removeStaleLocks(ctx); err != nil {
+		return nil, errors.Join(err, lock.Close())
 	}
 	return &RestoreTarget{stack: s, lock: lock}, nil
 }

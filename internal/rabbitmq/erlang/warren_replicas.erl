@@ -460,7 +460,11 @@ redeclare({Old, Exchanges, Bindings}) ->
 keep_alive(Q, File) ->
     Loop = fun Loop(Interval) ->
         Wanted = filelib:is_file(File),
-        attempt(fun() -> renew(type(Q), Q) end),
+        %% Look the queue up each time, because its leader or process may have changed.
+        attempt(fun() ->
+            {ok, Current} = rabbit_amqqueue:lookup(amqqueue:get_name(Q)),
+            renew(type(Current), Current)
+        end),
         Wanted andalso timer:sleep(Interval) =:= ok andalso Loop(Interval)
     end,
     case limit(<<"expires">>, Q) of

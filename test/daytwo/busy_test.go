@@ -38,7 +38,6 @@ func TestALoadBalancerKeepsTheClientsOfABusyCluster(t *testing.T) {
 	start := time.Now()
 	importQueues(t, c, "classic", names)
 	t.Logf("%d queues were declared in %.0f s", queues, time.Since(start).Seconds())
-	logScrapeCost(t, c)
 	start = time.Now()
 	// Measure how long Warren's agent takes to observe the cluster, which is what its "look" command does.
 	_, err := c.Run(t.Context(), c.Nodes()[0].Container, topology.AgentPath, "look")
@@ -49,6 +48,7 @@ func TestALoadBalancerKeepsTheClientsOfABusyCluster(t *testing.T) {
 	underTraffic(t, c, "many queues", maxScaleGap, func() {
 		require.NoError(t, wait.Sleep(t.Context(), trafficDuration))
 	})
+	logScrapeCost(t, c)
 	log, err := c.Logs(t.Context(), c.Outputs().LoadBalancer.Container, start, time.Now())
 	require.NoError(t, err)
 	assert.Empty(t, regexp.MustCompile(`Server \S+ is DOWN.*`).FindAllString(log, -1))
@@ -58,6 +58,7 @@ func TestALoadBalancerKeepsTheClientsOfABusyCluster(t *testing.T) {
 // importQueues declares queues of a type, and spreads them evenly over the nodes.
 func importQueues(t *testing.T, c *cluster.Cluster, queueType string, names []string) {
 	t.Helper()
+	before := countQueues(t, c)
 	nodes := c.Nodes()
 	for i, node := range nodes {
 		var queues []rabbithole.QueueInfo
@@ -76,9 +77,14 @@ func importQueues(t *testing.T, c *cluster.Cluster, queueType string, names []st
 		require.NoError(t, err)
 		require.NoError(t, response.Body.Close())
 	}
+	require.Equal(t, before+len(names), countQueues(t, c))
+}
+
+func countQueues(t *testing.T, c *cluster.Cluster) int {
+	t.Helper()
 	// Request a page with a single queue, because only the total count is needed.
-	listed, err := c.Management(t.Context(), nodes[0]).PagedListQueuesWithParameters(map[string][]string{
+	listed, err := c.Management(t.Context(), c.Nodes()[0]).PagedListQueuesWithParameters(map[string][]string{
 		"page": {"1"}, "page_size": {"1"}})
 	require.NoError(t, err)
-	require.Equal(t, len(names), listed.FilteredCount)
+	return listed.FilteredCount
 }

@@ -151,6 +151,7 @@ func TestUpgrade(t *testing.T) {
 	require.Contains(t, log, "enable the stable feature flags",
 		"the reconcile job, not the image, must enable the flags")
 	require.Empty(t, disabledFlags(t, c))
+	awaitScrapes(t, c)
 	upgradeStart := time.Now()
 	underTraffic(t, c, "another image", maxRestartGap, func() {
 		s.Configure(map[string]any{

@@ -228,6 +228,28 @@ func requireNoTrace(t *testing.T, s *livestack.Stack, c *cluster.Cluster, remove
 	}))
 }
 
+// nodesUpQuery counts the nodes that Prometheus can scrape.
+const nodesUpQuery = `sum(up{job="rabbitmq"})`
+
+// awaitScrapes waits until Prometheus has scraped every node.
+func awaitScrapes(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	client, err := prometheus.NewClient(c.Outputs())
+	require.NoError(t, err)
+	err = wait.Within(t.Context(), settleTimeout, time.Second, "the first scrapes",
+		func(ctx context.Context) error {
+			samples, err := client.Query(ctx, nodesUpQuery)
+			if err != nil {
+				return err
+			}
+			if len(samples) != 1 || int(samples[0].Value) != len(c.Nodes()) {
+				return fmt.Errorf("%s is %v", nodesUpQuery, samples)
+			}
+			return nil
+		})
+	require.NoError(t, err)
+}
+
 // requireMonitoringIntact is called after a deployment that has replaced Prometheus's container, and that
 // started at the time began. It requires that Prometheus still has its samples from before that time, and
 // that the deployment fired no alert.
@@ -235,8 +257,7 @@ func requireMonitoringIntact(t *testing.T, c *cluster.Cluster, began time.Time) 
 	t.Helper()
 	client, err := prometheus.NewClient(c.Outputs())
 	require.NoError(t, err)
-	const up = `sum(up{job="rabbitmq"})`
-	before, err := client.Range(t.Context(), up, began.Add(-scenario.AlertStep), began, scenario.AlertStep)
+	before, err := client.Range(t.Context(), nodesUpQuery, began, began, scenario.AlertStep)
 	require.NoError(t, err)
 	require.Len(t, before, 1, "samples from before the deployment")
 	assert.InDelta(t, len(c.Nodes()), float64(before[0].Values[0].Value), 0)

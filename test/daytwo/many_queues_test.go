@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/prometheus"
 	"warren/test/livestack"
@@ -48,7 +47,6 @@ func TestManyQueues(t *testing.T) {
 	_, err := c.Run(t.Context(), c.Nodes()[0].Container, topology.AgentPath, "look")
 	require.NoError(t, err)
 	t.Logf("an agent observed the queues in %.1f s", time.Since(start).Seconds())
-	logScrapeCost(t, c)
 
 	underTraffic(t, c, "many queues restart", maxScaleGap, func() {
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 30})
@@ -58,6 +56,7 @@ func TestManyQueues(t *testing.T) {
 	})
 	requireHealthy(t, c)
 	requireReplicas(t, c, 3, names...)
+	logScrapeCost(t, c)
 
 	underTraffic(t, c, "many queues are replaced", maxScaleGap, func() {
 		start := time.Now()
@@ -70,11 +69,10 @@ func TestManyQueues(t *testing.T) {
 	s.Destroy()
 }
 
-// logScrapeCost logs the number of samples and the duration of each Prometheus scrape job.
+// logScrapeCost logs the number of samples and the duration of each Prometheus scrape job, over the last
+// 45 seconds.
 func logScrapeCost(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
-	// Wait until every job has been scraped with the new queues.
-	require.NoError(t, wait.Sleep(t.Context(), time.Minute))
 	client, err := prometheus.NewClient(c.Outputs())
 	require.NoError(t, err)
 	for _, metric := range []string{"scrape_samples_scraped", "scrape_duration_seconds"} {

@@ -138,7 +138,7 @@ func testMajorityOnRemovedNodes(t *testing.T, s *livestack.Stack, c *cluster.Clu
 		s.MustUp()
 		requireReplicas(t, remaining, 3, name)
 	})
-	scaledIn := openHealthy(t, s.MustUp())
+	scaledIn := openHealthy(t, s.Outputs())
 	requireMessages(t, scaledIn, name, messages)
 	requireNoTrace(t, s, scaledIn, "rabbit4", "rabbit5")
 }

@@ -209,7 +209,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		require.ErrorContains(t, err, "If it is lost, run `warren up --stack "+s.Name)
 		s.WarrenUp() // This is what `make up` does.
 		s.UpExpectingNoChanges()
-		c := livetest.Connect(t, s.MustUp())
+		c := livetest.Connect(t, s.Outputs())
 		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStallTimeout))
 		assert.Equal(t, []string{"h1", "h2", "h4"}, nodeHosts(c))
 		assertHostForgotten(t, s, c, lost)
@@ -239,7 +239,7 @@ func TestAHostIsReplacedInTwoAttempts(t *testing.T) {
 	const killAfter = 15 * time.Second
 	require.True(t, s.UpAndKill(killAfter))
 	s.WarrenUp()
-	c = livetest.Connect(t, s.MustUp())
+	c = livetest.Connect(t, s.Outputs())
 	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStallTimeout))
 	assert.Equal(t, []string{"h1", "h2", "h4"}, nodeHosts(c))
 	assertHostForgotten(t, s, c, l.Hosts[2])

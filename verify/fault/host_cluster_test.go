@@ -22,14 +22,15 @@ import (
 )
 
 // bareHosts creates three simulated hosts that run a Docker engine and nothing else. It returns their lab,
-// and a handle to a stack that is configured for those hosts but has not been deployed.
-func bareHosts(t *testing.T) (*hosts.Lab, *cluster.Cluster) {
+// and a handle to a stack that is configured for those hosts but has not been deployed. Tests that can
+// run at the same time need different lab names.
+func bareHosts(t *testing.T, labName string) (*hosts.Lab, *cluster.Cluster) {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Skip("simulating hosts needs root")
 	}
 	livestack.InstallLab(t)
-	l, err := hosts.Up(t.Context(), "bare", netip.Prefix{}, 3)
+	l, err := hosts.Up(t.Context(), labName, netip.Prefix{}, 3)
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, l.Down(context.WithoutCancel(t.Context()))) })
 	require.NoError(t, l.Load(t.Context(), topology.NetworkToolsImage))
@@ -53,7 +54,7 @@ func bareHosts(t *testing.T) (*hosts.Lab, *cluster.Cluster) {
 //
 //cluster:long
 func TestHostNetworkFaults(t *testing.T) {
-	_, c := bareHosts(t)
+	_, c := bareHosts(t, "network")
 	hosts := c.Outputs().Hosts
 	require.NoError(t, needsHosts(c))
 	require.NoError(t, needsLab(c))
@@ -135,7 +136,7 @@ func awaitFakeNode(t *testing.T, h hosts.Host) {
 //
 //cluster:long
 func TestHostPowerFaults(t *testing.T) {
-	l, c := bareHosts(t)
+	l, c := bareHosts(t, "power")
 	require.NoError(t, l.Load(t.Context(), topology.DefaultHAProxyImage))
 	startFakeNodes(t, c)
 	hosts := c.Outputs().Hosts

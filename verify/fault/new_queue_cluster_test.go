@@ -56,6 +56,10 @@ func TestQueuesThatWereJustDeclared(t *testing.T) {
 		injection, err := crash.Inject(t.Context(), c, fault.Target{})
 		require.NoError(t, err)
 		require.NoError(t, injection.Heal(t.Context()))
+		// Wait only for the nodes. A damaged queue would keep the cluster from being healthy.
+		for _, node := range c.Nodes() {
+			require.NoError(t, c.AwaitServing(t.Context(), node))
+		}
 		for name, age := range ageByQueue {
 			if !hasMessage(t, c, name) {
 				lost[age]++

@@ -101,8 +101,7 @@ func TestRoundsLoseNothing(t *testing.T) {
 		require.NoError(t, err)
 		workloads = append(workloads, w)
 	}
-	rig := ClusterRig{
-		Cluster: c, Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 50, Size: 256}}
+	rig := newClusterRig(c)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	completed := 0

@@ -11,8 +11,12 @@ import (
 
 // PrintSummary prints the environment of the run and the targets that were not met.
 func (r Run) PrintSummary(w io.Writer) error {
-	fmt.Fprintf(w, "\n%s\nRabbitMQ %s, stack %s, %s, took %s\n", r.Machine, r.Series, r.Stack,
-		r.Started.Format("2006-01-02 15:04 MST"), report.Duration(r.Took))
+	fmt.Fprintf(w, "\n%s\n", r.Machine)
+	// The stack is not set if every comparison has used installations of its own.
+	if r.Stack != "" {
+		fmt.Fprintf(w, "RabbitMQ %s, stack %s, ", r.Series, r.Stack)
+	}
+	fmt.Fprintf(w, "%s, took %s\n", r.Started.Format("2006-01-02 15:04 MST"), report.Duration(r.Took))
 	for _, c := range r.Comparisons {
 		for _, claim := range c.Claims {
 			if claim.Unknown {

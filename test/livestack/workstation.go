@@ -26,11 +26,22 @@ type Workstation struct {
 	Env []string
 }
 
+// archiveVariable is the environment variable that contains the absolute path of an archive from
+// `make release`. If it is set, workstations install that archive instead of building Warren.
+const archiveVariable = "WARREN_TEST_ARCHIVE"
+
 // NewWorkstation builds Warren as a release, and installs it in temporary directories.
 func NewWorkstation(t *testing.T) Workstation {
 	t.Helper()
 	w := Workstation{Dir: t.TempDir(), Home: t.TempDir(), Bin: t.TempDir()}
-	BuildRelease(t, w.Bin)
+	if archive := os.Getenv(archiveVariable); archive != "" {
+		t.Logf("installing %s", archive)
+		output, err := exec.CommandContext(t.Context(), "tar", "-xzf", archive, "-C", w.Bin, "warren").
+			CombinedOutput()
+		require.NoErrorf(t, err, "%s", output)
+	} else {
+		BuildRelease(t, w.Bin)
+	}
 	for _, name := range []string{"pulumi", "docker"} {
 		path, err := exec.LookPath(name)
 		require.NoError(t, err)

@@ -4,9 +4,12 @@ package backup
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"testing"
 	"time"
 
+	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -15,6 +18,50 @@ import (
 	"warren/operate/cluster"
 	"warren/test/livetest"
 )
+
+//cluster:shared
+func TestQueuesDoNotExpireDuringARestore(t *testing.T) {
+	c := livetest.Open(t)
+	// The queues must not expire before keepQueuesAlive has started, even on a busy machine.
+	const expires = 20 * time.Second
+	declare := func(name, queueType string) plan.QueueID {
+		livetest.DeclareQueue(t, c, name,
+			map[string]any{"x-queue-type": queueType, "x-expires": expires.Milliseconds()})
+		return plan.QueueID{VHost: "/", Name: name}
+	}
+	kept := []plan.QueueID{declare("kept-classic", cluster.Classic), declare("kept-quorum", cluster.Quorum)}
+	// These queues are declared last. Once they have expired, the kept queues would have expired too.
+	controls := []plan.QueueID{declare("idle-classic", cluster.Classic), declare("idle-quorum", cluster.Quorum)}
+
+	err := keepQueuesAlive(t.Context(), c, nil, kept, func(ctx context.Context) error {
+		return wait.Within(ctx, livetest.RecoveryTimeout, time.Second, "the idle queues to expire",
+			func(ctx context.Context) error {
+				if remaining := existingQueues(ctx, t, c, controls); len(remaining) > 0 {
+					return fmt.Errorf("%v still exist", remaining)
+				}
+				return nil
+			})
+	})
+	require.NoError(t, err)
+	// A quorum queue checks for its expiry only every five seconds, and the kept queue may check later.
+	require.NoError(t, wait.Sleep(t.Context(), 6*time.Second))
+	assert.Equal(t, kept, existingQueues(t.Context(), t, c, kept))
+}
+
+// existingQueues returns those of the given queues that exist. Listing a queue does not count as using it.
+func existingQueues(
+	ctx context.Context, t *testing.T, c *cluster.Cluster, queues []plan.QueueID,
+) (existing []plan.QueueID) {
+	t.Helper()
+	listed, err := c.Management(ctx, c.Nodes()[0]).ListQueues()
+	require.NoError(t, err)
+	for _, queue := range queues {
+		if slices.ContainsFunc(listed, func(q rabbithole.QueueInfo) bool { return q.Name == queue.Name }) {
+			existing = append(existing, queue)
+		}
+	}
+	return existing
+}
 
 // A restore must not continue to fill a queue with x-expires once nothing keeps that queue from expiring.
 //

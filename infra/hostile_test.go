@@ -91,9 +91,9 @@ func TestHostileCallersAndNames(t *testing.T) {
 		if err := json.Unmarshal(body, &listed); err != nil {
 			return err
 		}
-		// The list also contains the queues of the stack's own definitions.
-		if len(listed) < queueCount {
-			return fmt.Errorf("only %d of %d queues are listed: %s", len(listed), queueCount, body)
+		// The stack's own definitions add the queues ha_queue and ha_dead_letters.
+		if want := queueCount + 2; len(listed) != want {
+			return fmt.Errorf("%d queues are listed instead of %d: %s", len(listed), want, body)
 		}
 		for _, q := range listed {
 			if len(q.Members) != 3 {

@@ -73,6 +73,9 @@ func (s *Stack) LockForRestore(ctx context.Context) (*RestoreTarget, error) {
 		return nil, errors.Join(fmt.Errorf("another restore or recovery of stack %s is running", s.name),
 			lock.Close())
 	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("locking %s: %w", s.workDir, err), lock.Close())
+	}
 	// Check Pulumi's lock second, because another restore also holds that lock while it deploys the stack.
 	if err := s.removeStaleLocks(ctx); err != nil {
 		return nil, errors.Join(err, lock.Close())

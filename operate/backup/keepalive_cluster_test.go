@@ -91,6 +91,34 @@ func TestARestoreStopsWhenItsQueuesCanExpire(t *testing.T) {
 	})
 }
 
+// Nothing keeps a queue from expiring while a restore is interrupted. The resumed restore must not count the
+// messages of such a queue as restored.
+//
+//cluster:shared
+func TestAResumedRestoreReportsAQueueThatHasExpired(t *testing.T) {
+	c := livetest.Open(t)
+	surviving := plan.QueueID{VHost: "/", Name: "resumed-surviving"}
+	expired := plan.QueueID{VHost: "/", Name: "resumed-expired"}
+	livetest.DeclareQueue(t, c, surviving.Name, map[string]any{"x-queue-type": cluster.Classic})
+	state := checkpoint{VHost: "resumed-holding"}
+	for _, id := range []plan.QueueID{surviving, expired} {
+		state.HeldQueues = append(state.HeldQueues, heldQueue{QueueID: id, Done: true})
+		state.Report.Counts = append(state.Report.Counts, Count{Queue: Queue{QueueID: id}, Saved: 5, Restored: 5})
+	}
+
+	report, err := state.releaseAll(t.Context(), c, discardCheckpoints{}, nil)
+	require.NoError(t, err)
+	assert.ErrorIs(t, report.Err(), ErrUnaccounted)
+	assert.Empty(t, report.count(surviving).Problems)
+	require.Len(t, report.count(expired).Problems, 1)
+	assert.Contains(t, report.count(expired).Problems[0], "expired or was deleted")
+}
+
+// discardCheckpoints is a Target for a restore that is never resumed.
+type discardCheckpoints struct{ Target }
+
+func (discardCheckpoints) SaveCheckpoint([]byte) error { return nil }
+
 // killKeepAliveShell kills the shell of startKeepAlive on the first node, and removes its marker file.
 func killKeepAliveShell(t *testing.T, c *cluster.Cluster) {
 	t.Helper()

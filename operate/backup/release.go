@@ -56,6 +56,8 @@ type heldQueue struct {
 	// Releasing is set while messages are leaving the holding queue, and Done is set once that queue is empty.
 	Releasing bool `json:"started,omitempty"`
 	Done      bool `json:"done,omitempty"`
+	// Vanished is set if the queue expired or was deleted after an interrupted run had moved messages into it.
+	Vanished bool `json:"vanished,omitempty"`
 }
 
 // deployBy returns the latest time at which the nodes may boot on the filled volumes for the first time. A
@@ -94,6 +96,13 @@ func (r *checkpoint) releaseAll(
 	}
 	broker := messages.OnCluster(c)
 	defer broker.Close()
+	// This must come before keepQueuesAlive, which would declare an expired queue again.
+	if err := r.checkFilledQueues(ctx, broker); err != nil {
+		return Report{}, err
+	}
+	if err := r.save(target); err != nil {
+		return Report{}, err
+	}
 	reasonByQueue := map[plan.QueueID]string{}
 	err := keepQueuesAlive(ctx, c, r.Declarations, queues, func(ctx context.Context) error {
 		for i := range r.HeldQueues {
@@ -123,6 +132,25 @@ func (r *checkpoint) releaseAll(
 	return r.finalReport(reasonByQueue), nil
 }
 
+// checkFilledQueues finds the queues that an interrupted run has moved messages into, and that no longer
+// exist. Nothing keeps a queue with x-expires from expiring between two runs.
+func (r *checkpoint) checkFilledQueues(ctx context.Context, broker *messages.Broker) error {
+	for i := range r.HeldQueues {
+		h := &r.HeldQueues[i]
+		count := r.Report.count(h.QueueID)
+		if !h.Releasing && count.Restored+count.HandledEarlier == 0 {
+			continue
+		}
+		_, err := broker.Describe(ctx, rabbitmq.QueueName(h.QueueID))
+		if errors.Is(err, messages.ErrNoQueue) {
+			h.Vanished = true
+		} else if err != nil {
+			return fmt.Errorf("checking %s: %w", formatQueues([]plan.QueueID{h.QueueID}, 1), err)
+		}
+	}
+	return nil
+}
+
 // release empties one holding queue. If some messages have to stay in it, release returns the reason.
 func (r *checkpoint) release(
 	ctx context.Context, broker *messages.Broker, h *heldQueue, target Target, progress progress.Func,
@@ -144,15 +172,15 @@ func (r *checkpoint) release(
 		count.HandledEarlier += max(0, count.Waiting-waiting)
 	}
 	count.Waiting = waiting
-	h.Releasing = true
-	if err := r.save(target); err != nil {
-		return "", err
-	}
 	queue, err := broker.Describe(ctx, rabbitmq.QueueName(h.QueueID))
 	if errors.Is(err, messages.ErrNoQueue) {
 		return "the queue does not exist", nil
 	}
 	if err != nil {
+		return "", err
+	}
+	h.Releasing = true
+	if err := r.save(target); err != nil {
 		return "", err
 	}
 	progress.Printf("Putting back %s of %q.", english.Plural(waiting, "message"), h.Name)
@@ -176,6 +204,12 @@ func (r *checkpoint) release(
 func (r *checkpoint) finalReport(reasonByQueue map[plan.QueueID]string) Report {
 	report := r.Report
 	report.Counts = slices.Clone(report.Counts)
+	for _, h := range r.HeldQueues {
+		if h.Vanished {
+			report.count(h.QueueID).addProblem("the queue expired or was deleted while the restore was " +
+				"interrupted, with the messages that had been restored: use --queue to restore them again")
+		}
+	}
 	for i := range report.Counts {
 		c := &report.Counts[i]
 		c.checkTotal()

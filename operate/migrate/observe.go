@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"regexp"
 	"slices"
 	"strings"
@@ -118,7 +117,7 @@ func (m *Migration) observe(ctx context.Context) (snapshot, error) {
 	}
 	snap.links, err = m.observeLinks(ctx)
 	if err != nil {
-		return snapshot{}, fmt.Errorf("querying the stack's shovels: %w", err)
+		return snapshot{}, err
 	}
 	current, err := m.readRecord(ctx)
 	if err != nil {
@@ -254,31 +253,27 @@ func (m *Migration) observeLinks(ctx context.Context) (map[definitions.ID]link, 
 	if len(shovels) == 0 {
 		return links, nil
 	}
-	var states []struct{ VHost, Name, State, Reason string }
-	err := m.New.List(ctx, "shovels", &states)
-	pluginIsOff := rabbitmq.StatusCode(err) >= http.StatusBadRequest &&
-		rabbitmq.StatusCode(err) < http.StatusInternalServerError
-	if err != nil && !pluginIsOff {
+	workers, err := m.listWorkers(ctx)
+	if err != nil {
 		return nil, err
 	}
-	// problems is keyed by the virtual host and name of a shovel. The value is empty if the shovel is running.
-	problems := map[[2]string]string{}
-	for _, s := range states {
-		key := [2]string{s.VHost, s.Name}
-		problem, listed := problems[key]
+	// The problem of a running shovel is empty.
+	problems := map[shovelName]string{}
+	for _, w := range workers {
+		problem, listed := problems[w.shovelName]
 		switch {
-		case slices.Contains([]string{"running", "flow", "blocked"}, s.State):
-			problems[key] = ""
+		case slices.Contains([]string{"running", "flow", "blocked"}, w.State):
+			problems[w.shovelName] = ""
 		case !listed || problem != "": // A stale entry must not hide a shovel that runs on another node.
-			problems[key] = extractReason(m.redact(cmp.Or(s.Reason, s.State)))
+			problems[w.shovelName] = extractReason(m.redact(cmp.Or(w.Reason, w.State)))
 		}
 	}
 	for _, shovel := range shovels {
-		name := shovel.Text("name")
+		name := nameOfShovel(shovel)
 		value := shovel.Object("value")
-		l := link{back: strings.HasPrefix(name, backPrefix), problem: "it has not started yet"}
+		l := link{back: strings.HasPrefix(name.Name, backPrefix), problem: "it has not started yet"}
 		l.prefetch, _ = definitions.NormalizeNumber(value["src-prefetch-count"]).(int64)
-		if problem, listed := problems[[2]string{shovel.VHost, name}]; listed {
+		if problem, listed := problems[name]; listed {
 			l.problem = problem
 		}
 		links[queueID(shovel.VHost, definitions.Text(value["src-queue"]))] = l

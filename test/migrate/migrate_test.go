@@ -54,28 +54,56 @@ var (
 	quorumQueue     = rabbitmq.QueueName{VHost: "c", Name: "raft"}
 )
 
+// The scenarios are divided among three tests, so that a failure does not require all of them to run again.
+
 //cluster:long
-func TestMigrations(t *testing.T) {
-	clusters := newPair(t)
-	for _, scenario := range []struct {
-		name string
-		play func(clusterPair)
-	}{
-		{"undisturbed",
-			func(p clusterPair) { p.migrateEverything(func(args ...string) { p.migrate(args...) }, func() {}) }},
-		{"command killed", func(p clusterPair) { p.migrateEverything(p.migrateWithKills, func() {}) }},
-		{"nodes killed",
-			func(p clusterPair) { p.migrateEverything(func(args ...string) { p.migrate(args...) }, p.killNodes) }},
+func TestMigrationsUnderTraffic(t *testing.T) {
+	playScenarios(t, []scenario{
+		{"undisturbed", func(p clusterPair) { p.migrateEverything(smallBacklog, p.migrateOnce, func() {}) }},
+		{"command killed", func(p clusterPair) { p.migrateEverything(largeBacklog, p.migrateWithKills, func() {}) }},
+		{"nodes killed", func(p clusterPair) { p.migrateEverything(largeBacklog, p.migrateOnce, p.killNodes) }},
+		// This scenario comes last, so that it runs on nodes that have been killed.
+		{"abort", testAbort},
+	})
+}
+
+//cluster:long
+func TestMigrationSafeguards(t *testing.T) {
+	playScenarios(t, []scenario{
+		{"interrupted changes of shovels", testInterruptedShovelChanges},
 		{"queues that must not be linked", testLinkRules},
 		{"a deleted destination", testDeletedDestination},
 		{"a disk alarm", testDiskAlarm},
-		{"abort", testAbort},
 		{"a queue without a link", testUnlinkedQueue},
 		{"invalid arguments", testInvalidArguments},
+	})
+}
+
+//cluster:long
+func TestMigrationsOfApplications(t *testing.T) {
+	playScenarios(t, []scenario{
 		{"Celery and pika", testPythonClients},
 		{"1000 queues", testManyQueues},
-	} {
-		t.Run(scenario.name, func(t *testing.T) { scenario.play(clusters.forTest(t)) })
+	})
+}
+
+// These are the numbers of messages in backlogQueue. A large backlog is still moving when a scenario
+// disturbs the migration.
+const (
+	smallBacklog = 10_000
+	largeBacklog = 100_000
+)
+
+type scenario struct {
+	name string
+	play func(clusterPair)
+}
+
+// playScenarios deploys a pair of clusters, and runs each scenario on it as a subtest.
+func playScenarios(t *testing.T, scenarios []scenario) {
+	clusters := newPair(t)
+	for _, s := range scenarios {
+		t.Run(s.name, func(t *testing.T) { s.play(clusters.forTest(t)) })
 	}
 }
 
@@ -198,6 +226,9 @@ func (p clusterPair) migrate(args ...string) *os.ProcessState {
 	return command.ProcessState
 }
 
+// migrateOnce is like migrate, but has the signature of migrateWithKills.
+func (p clusterPair) migrateOnce(args ...string) { p.migrate(args...) }
+
 // requireRefusal runs a subcommand that must fail with the given reason, without printing the password.
 func (p clusterPair) requireRefusal(reason string, args ...string) {
 	p.t.Helper()
@@ -319,8 +350,8 @@ func (p clusterPair) definitions(c *cluster.Cluster) (lines []string) {
 
 // migrateEverything performs a complete migration. It calls runSubcommand for the subcommands that start
 // and finish the migration, and calls disturb once messages are moving.
-func (p clusterPair) migrateEverything(runSubcommand func(args ...string), disturb func()) {
-	apps := p.startTraffic(100_000)
+func (p clusterPair) migrateEverything(backlogSize int, runSubcommand func(args ...string), disturb func()) {
+	apps := p.startTraffic(backlogSize)
 	oldBefore := p.definitions(p.old)
 	newBefore := p.definitions(p.new)
 	p.migrate("plan")
@@ -368,7 +399,7 @@ func (p clusterPair) killNodes() {
 // testAbort moves the applications to the stack and back again, and then aborts the migration. No message
 // may be lost, and both clusters must end up with their original definitions.
 func testAbort(p clusterPair) {
-	apps := p.startTraffic(100_000)
+	apps := p.startTraffic(largeBacklog)
 	oldBefore := p.definitions(p.old)
 	newBefore := p.definitions(p.new)
 	p.requireRefusal("no migration is in progress", "abort")

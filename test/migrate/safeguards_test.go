@@ -197,6 +197,43 @@ func testDeletedDestination(p clusterPair) {
 	assert.Equal(p.t, oldDefinitions, p.definitions(p.old))
 }
 
+// testInterruptedShovelChanges checks that the commands repair what an interrupted request to the management
+// API leaves behind: a shovel that is defined but does not run, and a shovel that runs but is not defined.
+// The test performs one half of each request on a node, because a killed command rarely hits that moment.
+func testInterruptedShovelChanges(p clusterPair) {
+	const name = definitions.MigrationName + " q"
+	eval := func(format string) {
+		_, err := p.new.Run(p.t.Context(), p.new.Nodes()[0].Container, "rabbitmqctl", "eval",
+			fmt.Sprintf(format, name))
+		require.NoError(p.t, err)
+	}
+	runningShovels := func() (names []string) {
+		var shovels []struct{ Name string }
+		require.NoError(p.t, p.new.Get(p.t.Context(), p.new.Nodes()[0], "shovels", &shovels))
+		for _, shovel := range shovels {
+			names = append(names, shovel.Name)
+		}
+		return names
+	}
+	queue := rabbitmq.QueueName{VHost: "b", Name: "q"}
+	p.declare(queue, 0)
+	p.migrate("start")
+
+	eval(`rabbit_shovel_dyn_worker_sup_sup:stop_child({<<"b">>, <<%q>>}).`)
+	require.Empty(p.t, runningShovels())
+	p.migrate("start")
+	apps := newWorkload(p.t, p.old)
+	apps.fill(queue, 1000)
+	p.awaitMessages(p.new, queue, 1000)
+
+	// If this worker kept running, it would return every message that the abort moves to the old cluster.
+	eval(`rabbit_db_rtparams:delete(<<"b">>, <<"shovel">>, <<%q>>).`)
+	require.Equal(p.t, []string{name}, runningShovels())
+	p.migrate("abort")
+	assert.Empty(p.t, runningShovels())
+	assert.Empty(p.t, apps.verify(time.Minute, queue).Violations)
+}
+
 // testDiskAlarm checks that the commands report a disk alarm instead of waiting for it to clear.
 func testDiskAlarm(p clusterPair) {
 	setLimit := func(c *cluster.Cluster, limit string) {

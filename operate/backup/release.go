@@ -17,6 +17,7 @@ import (
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/messages"
+	"warren/topology"
 )
 
 // stallTimeout is how long a restore waits for a queue that makes no progress.
@@ -56,8 +57,6 @@ type heldQueue struct {
 	// Releasing is set while messages are leaving the holding queue, and Done is set once that queue is empty.
 	Releasing bool `json:"started,omitempty"`
 	Done      bool `json:"done,omitempty"`
-	// Vanished is set if the queue expired or was deleted after an interrupted run had moved messages into it.
-	Vanished bool `json:"vanished,omitempty"`
 }
 
 // deployBy returns the latest time at which the nodes may boot on the filled volumes for the first time. A
@@ -87,21 +86,25 @@ func (r *checkpoint) releaseAll(
 	if r.CompletedAt.IsZero() {
 		r.CompletedAt = time.Now()
 	}
+	broker := messages.OnCluster(c)
+	defer broker.Close()
+	if err := r.countUnrecordedMoves(ctx, broker); err != nil {
+		return Report{}, err
+	}
+	// This check must come before keepQueuesAlive, which would declare an expired queue again.
+	if err := r.checkQueuesExist(ctx, c); err != nil {
+		return Report{}, err
+	}
+	if err := r.save(target); err != nil {
+		return Report{}, err
+	}
+
 	var queues []plan.QueueID
 	for _, h := range r.HeldQueues {
 		queues = append(queues, h.QueueID)
 	}
 	if len(queues)+len(r.Declarations) == 0 {
 		return r.finalReport(nil), nil
-	}
-	broker := messages.OnCluster(c)
-	defer broker.Close()
-	// This must come before keepQueuesAlive, which would declare an expired queue again.
-	if err := r.checkFilledQueues(ctx, broker); err != nil {
-		return Report{}, err
-	}
-	if err := r.save(target); err != nil {
-		return Report{}, err
 	}
 	reasonByQueue := map[plan.QueueID]string{}
 	err := keepQueuesAlive(ctx, c, r.Declarations, queues, func(ctx context.Context) error {
@@ -132,20 +135,50 @@ func (r *checkpoint) releaseAll(
 	return r.finalReport(reasonByQueue), nil
 }
 
-// checkFilledQueues finds the queues that an interrupted run has moved messages into, and that no longer
-// exist. Nothing keeps a queue with x-expires from expiring between two runs.
-func (r *checkpoint) checkFilledQueues(ctx context.Context, broker *messages.Broker) error {
+// countUnrecordedMoves counts the messages that an interrupted run moved out of a holding queue without
+// recording them.
+func (r *checkpoint) countUnrecordedMoves(ctx context.Context, broker *messages.Broker) error {
 	for i := range r.HeldQueues {
 		h := &r.HeldQueues[i]
-		count := r.Report.count(h.QueueID)
-		if !h.Releasing && count.Restored+count.HandledEarlier == 0 {
+		if !h.Releasing {
 			continue
 		}
-		_, err := broker.Describe(ctx, rabbitmq.QueueName(h.QueueID))
+		waiting, err := awaitReady(ctx, broker, h.Holding)
 		if errors.Is(err, messages.ErrNoQueue) {
-			h.Vanished = true
-		} else if err != nil {
-			return fmt.Errorf("checking %s: %w", formatQueues([]plan.QueueID{h.QueueID}, 1), err)
+			continue // release handles a holding queue that has been deleted.
+		}
+		if err != nil {
+			return fmt.Errorf("counting the waiting messages of %s: %w",
+				formatQueues([]plan.QueueID{h.QueueID}, 1), err)
+		}
+		count := r.Report.count(h.QueueID)
+		count.HandledEarlier += max(0, count.Waiting-waiting)
+		count.Waiting = waiting
+		h.Releasing = false
+	}
+	return nil
+}
+
+// checkQueuesExist adds a problem for each queue that has received messages and no longer exists. Nothing
+// keeps a queue with x-expires from expiring while a restore is interrupted.
+func (r *checkpoint) checkQueuesExist(ctx context.Context, c *cluster.Cluster) error {
+	const problem = "the queue expired or was deleted before the restore was complete: unless its messages " +
+		"were consumed or dead-lettered first, use --queue to restore them again"
+	queues, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([]rabbitmq.Queue, error) {
+		return c.RabbitMQ().Queues(ctx, node.NodeName)
+	})
+	if err != nil {
+		return fmt.Errorf("listing the restored queues: %w", err)
+	}
+	exists := map[plan.QueueID]bool{}
+	for _, q := range queues {
+		exists[plan.QueueID{VHost: q.VHost, Name: q.Name}] = true
+	}
+	for i := range r.Report.Counts {
+		count := &r.Report.Counts[i]
+		if count.Restored+count.HandledEarlier > 0 && !exists[count.QueueID] &&
+			!slices.Contains(count.Problems, problem) {
+			count.addProblem(problem)
 		}
 	}
 	return nil
@@ -165,11 +198,6 @@ func (r *checkpoint) release(
 	}
 	if err != nil {
 		return "", err
-	}
-	// If an earlier run was interrupted while it was emptying this holding queue, count the messages that it
-	// moved without recording them.
-	if h.Releasing {
-		count.HandledEarlier += max(0, count.Waiting-waiting)
 	}
 	count.Waiting = waiting
 	queue, err := broker.Describe(ctx, rabbitmq.QueueName(h.QueueID))
@@ -204,12 +232,6 @@ func (r *checkpoint) release(
 func (r *checkpoint) finalReport(reasonByQueue map[plan.QueueID]string) Report {
 	report := r.Report
 	report.Counts = slices.Clone(report.Counts)
-	for _, h := range r.HeldQueues {
-		if h.Vanished {
-			report.count(h.QueueID).addProblem("the queue expired or was deleted while the restore was " +
-				"interrupted, with the messages that had been restored: use --queue to restore them again")
-		}
-	}
 	for i := range report.Counts {
 		c := &report.Counts[i]
 		c.checkTotal()

@@ -215,8 +215,18 @@ func migrationShovels(all *definitions.Application) []definitions.Item {
 func (m *Migration) setLinks(
 	ctx context.Context, shovels []definitions.Item, destination *live.State, routes []definitions.Item,
 ) error {
-	kept, err := m.removeObsoleteShovels(ctx, shovels)
-	if err != nil {
+	// Diff only removes definitions that are listed as owned, so list the existing shovels. The values matter
+	// only for users.
+	existing := definitions.Owned{}
+	for _, shovel := range migrationShovels(m.New.Actual) {
+		existing[shovel.ID] = ""
+	}
+	changes := definitions.Diff(definitions.New(slices.Values(shovels)), m.New.Actual, existing, nil)
+	var obsolete []definitions.ID
+	for _, change := range changes.WithVerb(definitions.Remove) {
+		obsolete = append(obsolete, change.ID)
+	}
+	if err := m.New.Remove(ctx, obsolete); err != nil {
 		return err
 	}
 	missing := definitions.Diff(definitions.New(slices.Values(routes)), destination.Actual, nil,
@@ -224,44 +234,10 @@ func (m *Migration) setLinks(
 	if err := destination.Declare(ctx, missing); err != nil {
 		return err
 	}
-	changes := definitions.Diff(definitions.New(slices.Values(shovels)), kept, nil, nil)
 	if err := m.New.Declare(ctx, changes.ItemsToDeclare()); err != nil {
 		return errors.New(m.redact(err.Error())) // RabbitMQ may quote a URI that contains the password.
 	}
 	return nil
-}
-
-// removeObsoleteShovels removes the migration's shovels that are not wanted, and returns the remaining
-// shovels once no others are running. It also removes a wanted shovel that has no worker, because declaring
-// an unchanged shovel again would not start one.
-func (m *Migration) removeObsoleteShovels(
-	ctx context.Context, wanted []definitions.Item,
-) (*definitions.Application, error) {
-	hasNoWorker, err := m.shovelsWithoutWorkers(ctx)
-	if err != nil {
-		return nil, err
-	}
-	isWanted := map[shovelName]bool{}
-	for _, shovel := range wanted {
-		isWanted[nameOfShovel(shovel)] = true
-	}
-
-	var kept []definitions.Item
-	var obsolete []definitions.ID
-	for _, shovel := range migrationShovels(m.New.Actual) {
-		if name := nameOfShovel(shovel); isWanted[name] && !hasNoWorker[name] {
-			kept = append(kept, shovel)
-		} else {
-			obsolete = append(obsolete, shovel.ID)
-		}
-	}
-	if err := m.New.Remove(ctx, obsolete); err != nil {
-		return nil, err
-	}
-	if err := m.stopOrphanedWorkers(ctx); err != nil {
-		return nil, err
-	}
-	return definitions.New(slices.Values(kept)), nil
 }
 
 // removeShovels removes all shovels of the migration.
@@ -269,8 +245,7 @@ func (m *Migration) removeShovels(ctx context.Context) error {
 	if err := m.New.Refresh(ctx); err != nil {
 		return err
 	}
-	_, err := m.removeObsoleteShovels(ctx, nil)
-	return err
+	return m.setLinks(ctx, nil, m.New, nil)
 }
 
 // removeRoutes removes the exchanges, bindings, catch-all queues and policies of the links from one

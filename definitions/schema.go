@@ -276,14 +276,17 @@ var migrationNameRegexp = regexp.MustCompile(MigrationPattern)
 func (i Item) BelongsToMigration() bool {
 	switch i.Kind {
 	case User, Permission, GlobalParameter, Policy, OperatorPolicy, Exchange, Queue:
-		return migrationNameRegexp.MatchString(i.Name)
+		return IsMigrationName(i.Name)
 	case Parameter:
-		return migrationNameRegexp.MatchString(i.Text("name"))
+		return IsMigrationName(i.Text("name"))
 	case Binding:
-		return migrationNameRegexp.MatchString(i.Text("source"))
+		return IsMigrationName(i.Text("source"))
 	}
 	return false
 }
+
+// IsMigrationName reports whether a name matches [MigrationPattern].
+func IsMigrationName(name string) bool { return migrationNameRegexp.MatchString(name) }
 
 // IsInternal reports whether the item belongs to RabbitMQ or Warren, and therefore cannot be declared by an
 // application.

@@ -53,6 +53,8 @@ type link struct {
 	prefetch int64
 	// problem explains why the shovel is not running. It is empty while the shovel runs.
 	problem string
+	// needsRestart is true if RabbitMQ has not started a worker for the shovel; see workers.go.
+	needsRestart bool
 }
 
 // linkName returns the name of a link's shovel and exchange. RabbitMQ limits names to 255 bytes and removes
@@ -75,6 +77,10 @@ func (s snapshot) shovel(name string, from queue, fromURIs, toURIs []any, exchan
 	prefetch := s.links[from.id()].prefetch
 	if prefetch == 0 {
 		prefetch = max(1, min(maxPrefetch, prefetchBytes/max(1, from.averageSize())))
+	}
+	if s.links[from.id()].needsRestart {
+		// The management API cannot restart a shovel that has no worker, but any change has that effect.
+		prefetch++
 	}
 	value := map[string]any{
 		"src-uri": fromURIs, "src-queue": from.Name, "dest-uri": toURIs, "ack-mode": "on-confirm",
@@ -227,6 +233,9 @@ func (m *Migration) setLinks(
 		obsolete = append(obsolete, change.ID)
 	}
 	if err := m.New.Remove(ctx, obsolete); err != nil {
+		return err
+	}
+	if err := m.stopOrphanedWorkers(ctx); err != nil {
 		return err
 	}
 	missing := definitions.Diff(definitions.New(slices.Values(routes)), destination.Actual, nil,

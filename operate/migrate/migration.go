@@ -50,6 +50,8 @@ type Migration struct {
 
 	// declaredAt records when this process declared each queue in the stack.
 	declaredAt map[definitions.ID]time.Time
+	// missingWorkers lists the shovels that had no worker in the most recent snapshot.
+	missingWorkers missingWorkers
 }
 
 // Options contains the decisions that only the operator can make. Queues and exchanges are specified by

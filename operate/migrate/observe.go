@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"warren/definitions"
 	"warren/definitions/live"
@@ -268,14 +269,24 @@ func (m *Migration) observeLinks(ctx context.Context) (map[definitions.ID]link, 
 			problems[w.shovelName] = extractReason(m.redact(cmp.Or(w.Reason, w.State)))
 		}
 	}
+	var missing []shovelName
+	for _, shovel := range shovels {
+		name := nameOfShovel(shovel)
+		if _, listed := problems[name]; !listed {
+			missing = append(missing, name)
+			problems[name] = "it has not started yet"
+		}
+	}
+	var overdue []shovelName
+	m.missingWorkers, overdue = m.missingWorkers.update(missing, time.Now())
 	for _, shovel := range shovels {
 		name := nameOfShovel(shovel)
 		value := shovel.Object("value")
-		l := link{back: strings.HasPrefix(name.Name, backPrefix), problem: "it has not started yet"}
-		l.prefetch, _ = definitions.NormalizeNumber(value["src-prefetch-count"]).(int64)
-		if problem, listed := problems[name]; listed {
-			l.problem = problem
+		l := link{
+			back: strings.HasPrefix(name.Name, backPrefix), problem: problems[name],
+			needsRestart: slices.Contains(overdue, name),
 		}
+		l.prefetch, _ = definitions.NormalizeNumber(value["src-prefetch-count"]).(int64)
 		links[queueID(shovel.VHost, definitions.Text(value["src-queue"]))] = l
 	}
 	return links, nil

@@ -153,8 +153,8 @@ func (m *Migration) checkStatisticsCurrent(snap snapshot, startedAt time.Time) e
 	return nil
 }
 
-// checkLinksRunning returns nil once all links are running. If a link failed at an oversized message, it
-// reconciles the links.
+// checkLinksRunning returns nil once all links are running. If a link failed at an oversized message or
+// needs a restart, it reconciles the links.
 func (m *Migration) checkLinksRunning(ctx context.Context, snap snapshot) error {
 	if err := refuseAlarms(snap.alarms()); err != nil {
 		return err
@@ -168,7 +168,10 @@ func (m *Migration) checkLinksRunning(ctx context.Context, snap snapshot) error 
 	if len(stopped) == 0 {
 		return nil
 	}
-	if slices.ContainsFunc(stopped, func(id definitions.ID) bool { return snap.links[id].rejectedSize() > 0 }) {
+	needsChange := func(id definitions.ID) bool {
+		return snap.links[id].rejectedSize() > 0 || snap.links[id].needsRestart
+	}
+	if slices.ContainsFunc(stopped, needsChange) {
 		if err := m.reconcile(ctx, snap); err != nil {
 			return err
 		}

@@ -4,7 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"strings"
+	"slices"
+	"time"
 
 	"warren/definitions"
 	"warren/definitions/live"
@@ -18,6 +19,10 @@ import (
 // If that request is interrupted, for example because the command is killed, RabbitMQ does not finish it.
 // The result is a parameter without a worker, or a worker that keeps running without a parameter.
 
+// missingWorkerTimeout is how long a shovel may have no worker before it is restarted. An intact shovel has
+// no worker while it moves to another node and, before RabbitMQ 4.2, for five seconds after it has failed.
+const missingWorkerTimeout = 15 * time.Second
+
 // shovelName identifies a shovel.
 type shovelName struct{ VHost, Name string }
 
@@ -25,11 +30,11 @@ func nameOfShovel(parameter definitions.Item) shovelName {
 	return shovelName{VHost: parameter.VHost, Name: parameter.Text("name")}
 }
 
-// worker is the status of a shovel on one node, as the management API reports it.
+// worker is the status of a shovel on one node, as the management API reports it. RabbitMQ sometimes keeps
+// reporting a worker that no longer exists.
 type worker struct {
 	shovelName
-	// State is "starting", "running", "flow", "blocked" or "terminated". A terminated worker is restarted
-	// only if its parameter still exists.
+	// State is "starting", "running", "flow", "blocked" or "terminated".
 	State string
 	// Reason explains why the worker has terminated.
 	Reason string
@@ -38,86 +43,96 @@ type worker struct {
 // listWorkers returns the workers of the migration's shovels. There are none if the shovel plugin is
 // disabled.
 func (m *Migration) listWorkers(ctx context.Context) ([]worker, error) {
-	var all []worker
-	err := m.New.List(ctx, "shovels", &all)
+	var workers []worker
+	err := m.New.List(ctx, "shovels", &workers)
 	if code := rabbitmq.StatusCode(err); code >= http.StatusBadRequest && code < http.StatusInternalServerError {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("querying the stack's shovels: %w", err)
 	}
-	var workers []worker
-	for _, w := range all {
-		if w.Name == catchAllName || strings.HasPrefix(w.Name, forwardPrefix) ||
-			strings.HasPrefix(w.Name, backPrefix) {
-			workers = append(workers, w)
+	return slices.DeleteFunc(workers, func(w worker) bool { return !definitions.IsMigrationName(w.Name) }), nil
+}
+
+// missingWorkers records since when each shovel has been observed without a worker.
+type missingWorkers map[shovelName]time.Time
+
+// update returns the record that follows an observation of the shovels that have no worker. It also returns
+// the shovels that have had no worker for missingWorkerTimeout, and restarts their timers.
+func (w missingWorkers) update(missing []shovelName, now time.Time) (next missingWorkers, overdue []shovelName) {
+	next = missingWorkers{}
+	for _, name := range missing {
+		since, known := w[name]
+		switch {
+		case !known:
+			since = now
+		case now.Sub(since) >= missingWorkerTimeout:
+			overdue = append(overdue, name)
+			since = now
 		}
+		next[name] = since
 	}
-	return workers, nil
+	return next, overdue
 }
 
-// definedShovels returns the shovels that have a parameter now. A snapshot is too old for a comparison with
-// the workers, because `warren migrate start --follow` may be running at the same time as another command.
-func (m *Migration) definedShovels(ctx context.Context) (map[shovelName]bool, error) {
-	var parameters []struct {
-		shovelName
-		Component string
-	}
-	if err := m.New.List(ctx, "parameters?columns=vhost,name,component", &parameters); err != nil {
-		return nil, fmt.Errorf("querying the stack's parameters: %w", err)
-	}
-	defined := map[shovelName]bool{}
-	for _, parameter := range parameters {
-		if parameter.Component == "shovel" {
-			defined[parameter.shovelName] = true
-		}
-	}
-	return defined, nil
-}
-
-// shovelsWithoutWorkers returns the shovels that have a parameter, but no worker of the migration.
-func (m *Migration) shovelsWithoutWorkers(ctx context.Context) (map[shovelName]bool, error) {
-	shovels, err := m.definedShovels(ctx)
-	if err != nil {
-		return nil, err
-	}
-	workers, err := m.listWorkers(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for _, w := range workers {
-		delete(shovels, w.shovelName)
-	}
-	return shovels, nil
-}
-
-// stopOrphanedWorkers stops the workers that have no parameter, and waits until they are gone.
+// stopOrphanedWorkers stops the workers that have no parameter, and waits until they are gone. It does so by
+// closing their connections, because RabbitMQ does not restart a worker whose parameter is missing.
 func (m *Migration) stopOrphanedWorkers(ctx context.Context) error {
 	stop := func(ctx context.Context) error {
-		workers, err := m.listWorkers(ctx)
-		if err != nil {
+		connections, err := m.orphanedConnections(ctx)
+		if err != nil || len(connections) == 0 {
 			return err
 		}
-		defined, err := m.definedShovels(ctx)
-		if err != nil {
-			return err
-		}
-		orphans := 0
-		for _, w := range workers {
-			if defined[w.shovelName] || w.State == "terminated" {
-				continue
-			}
-			orphans++
-			// A restart stops the worker, and cannot start it again without the parameter.
-			if err := m.New.Delete(ctx, live.Path("shovels", "vhost", w.VHost, w.Name, "restart")); err != nil {
-				return fmt.Errorf("stopping the shovel %q in vhost %s: %w", w.Name, w.VHost, err)
+		for _, name := range connections {
+			if err := m.New.Delete(ctx, live.Path("connections", name)); err != nil {
+				return fmt.Errorf("closing the connection %s of a removed shovel: %w", name, err)
 			}
 		}
-		if orphans > 0 {
-			return wait.AtStage(orphans, fmt.Errorf("the stack still runs %s without a definition",
-				english.Plural(orphans, "shovel")))
-		}
-		return nil
+		return wait.AtStage(len(connections),
+			fmt.Errorf("removed shovels still have %s", english.Plural(len(connections), "connection")))
 	}
 	return wait.WhileProgressing(ctx, linkTimeout, pollInterval, "the removed shovels to stop", stop)
+}
+
+// orphanedConnections returns the names of the stack's connections that belong to orphaned workers.
+func (m *Migration) orphanedConnections(ctx context.Context) ([]string, error) {
+	orphans, err := m.orphanedWorkers(ctx)
+	if err != nil || len(orphans) == 0 {
+		return nil, err
+	}
+	type connection struct {
+		Name, VHost string
+		Properties  struct {
+			Name string `json:"connection_name"`
+		} `json:"client_properties"`
+	}
+	connections, err := list(ctx, m.New, "connections?columns=name,vhost,client_properties", connection{})
+	if err != nil {
+		return nil, fmt.Errorf("querying the stack's connections: %w", err)
+	}
+	var names []string
+	for _, c := range connections {
+		if slices.ContainsFunc(orphans, func(w worker) bool {
+			return c.VHost == w.VHost && c.Properties.Name == "Shovel "+w.Name
+		}) {
+			names = append(names, c.Name)
+		}
+	}
+	return names, nil
+}
+
+// orphanedWorkers returns the workers that have not terminated, and have no parameter. It reads the
+// parameters after the workers, so that a shovel that another command is just creating does not count.
+func (m *Migration) orphanedWorkers(ctx context.Context) ([]worker, error) {
+	workers, err := m.listWorkers(ctx)
+	if err != nil || len(workers) == 0 {
+		return nil, err
+	}
+	var parameters []shovelName
+	if err := m.New.List(ctx, "parameters/shovel?columns=vhost,name", &parameters); err != nil {
+		return nil, fmt.Errorf("querying the definitions of the stack's shovels: %w", err)
+	}
+	return slices.DeleteFunc(workers, func(w worker) bool {
+		return w.State == "terminated" || slices.Contains(parameters, w.shovelName)
+	}), nil
 }

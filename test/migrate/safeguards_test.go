@@ -208,10 +208,12 @@ func testInterruptedShovelChanges(p clusterPair) {
 		require.NoError(p.t, err)
 	}
 	runningShovels := func() (names []string) {
-		var shovels []struct{ Name string }
+		var shovels []struct{ Name, State string }
 		require.NoError(p.t, p.new.Get(p.t.Context(), p.new.Nodes()[0], "shovels", &shovels))
 		for _, shovel := range shovels {
-			names = append(names, shovel.Name)
+			if shovel.State != "terminated" {
+				names = append(names, shovel.Name)
+			}
 		}
 		return names
 	}

@@ -33,6 +33,7 @@ import (
 	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
+	"warren/verify/history"
 )
 
 // These are the credentials that the applications use.
@@ -187,7 +188,7 @@ func (p clusterPair) declare(queue rabbitmq.QueueName, node int) {
 // a producer and a consumer for each of the old cluster's three other queues, and waits until they are
 // active.
 func (p clusterPair) startTraffic(backlogSize int) *workload {
-	apps := newWorkload(p.t, p.old)
+	apps := newWorkload(p.t, p.old, history.LoadBalancer)
 	p.declare(classicQueue, 0)
 	p.declare(deadLetterQueue, 1)
 	p.declare(backlogQueue, 1)
@@ -338,11 +339,15 @@ func (p clusterPair) awaitOldClusterUnused() {
 	p.await("the old cluster to be unused", func(s migrate.Status) bool { return len(s.Obstacles()) == 0 })
 }
 
-// definitions returns the definitions of a cluster, one per line.
+// definitions returns the definitions of a cluster, one per line. It omits the permissions of Warren's
+// agents, which grant themselves access to a new virtual host a few seconds after it is created.
 func (p clusterPair) definitions(c *cluster.Cluster) (lines []string) {
 	state, err := live.Read(p.t.Context(), c)
 	require.NoError(p.t, err)
 	for _, item := range state.Actual.Items {
+		if item.Kind == definitions.Permission && item.Text("user") == topology.AgentUsername {
+			continue
+		}
 		lines = append(lines, item.String()+" "+definitions.Canonical(item.Properties))
 	}
 	return lines

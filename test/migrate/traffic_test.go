@@ -44,8 +44,10 @@ type workload struct {
 	stopProducers []func()
 }
 
-func newWorkload(t *testing.T, target *cluster.Cluster) *workload {
-	w := &workload{t: t, recorder: history.NewRecorder(t.Name(), history.LoadBalancer)}
+// newWorkload returns a workload without clients. If the test will call startClients, paths must contain
+// history.LoadBalancer, so that verify fails if those clients published nothing.
+func newWorkload(t *testing.T, target *cluster.Cluster, paths ...string) *workload {
+	w := &workload{t: t, recorder: history.NewRecorder(t.Name(), paths...)}
 	w.producerCluster.Store(target)
 	w.consumerCluster.Store(target)
 	w.recorder.TrafficStarts()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"warren/internal/wait"
@@ -23,6 +24,8 @@ var (
 	pauseIsolated  = Metric{Name: "node isolated", Unit: Seconds}
 	pauseFrozen    = Metric{Name: "node frozen", Unit: Seconds}
 	pauseRolling   = Metric{Name: "roll", Unit: Seconds} // during a rolling restart
+	// leadersLost is the number of queues whose leader was on the killed node.
+	leadersLost = Metric{Name: "leaders lost", Unit: Times}
 	// termsPer100Leaders measures how many elections it takes to replace lost leaders. Each election starts a
 	// new Raft term.
 	termsPer100Leaders = Metric{Name: "terms per 100 leaders lost", Unit: Times}
@@ -58,7 +61,7 @@ func manyQueues(o Options) Comparison {
 			"killed up to three times at each size. The other faults are injected once, and are skipped with a " +
 			"single queue.",
 		Metrics: []Metric{pauseKilled, pauseRejoining, pauseIsolated, pauseFrozen, pauseRolling,
-			termsPer100Leaders, baselineCPU, lostMessages},
+			leadersLost, termsPer100Leaders, baselineCPU, lostMessages},
 		Sides:       []Side{{Name: sideWarren, Measure: warren.measure}, {Name: sideStock, Measure: stock.measure}},
 		Repetitions: 1,
 	}
@@ -242,6 +245,11 @@ func (r *failoverRun) kill(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		leaders, err := r.countLeadersOnTarget(ctx)
+		if err != nil {
+			return err
+		}
+		r.record(leadersLost, leaders)
 		// The load can change from one kill to the next, and the target for the pause depends on it.
 		if i > 0 {
 			r.recordCPU(ctx)
@@ -256,10 +264,33 @@ func (r *failoverRun) kill(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// The leaders were spread evenly, so the killed node hosted about a third of them.
-		r.record(termsPer100Leaders, 100*(termsAfter-termsBefore)/max(1, float64(r.workload.Queue.Count)/3))
+		r.record(termsPer100Leaders, 100*(termsAfter-termsBefore)/leaders)
 	}
 	return nil
+}
+
+// countLeadersOnTarget returns the number of the workload's queues that have their leader on the same node as
+// the first queue, including that queue. Faults are injected into this node.
+func (r *failoverRun) countLeadersOnTarget(ctx context.Context) (float64, error) {
+	c := r.stack.cluster
+	target, err := c.Leader(ctx, traffic.VHost, r.workload.Queue.Name)
+	if err != nil {
+		return 0, err
+	}
+	queues, err := c.RabbitMQ().Queues(ctx, target.NodeName)
+	if err != nil {
+		return 0, err
+	}
+	leaders := 0
+	for _, q := range queues {
+		if strings.HasPrefix(q.Name, r.workload.Queue.Name) && q.Leader == target.NodeName {
+			leaders++
+		}
+	}
+	if leaders == 0 {
+		return 0, fmt.Errorf("%s no longer leads any queue", target.Name)
+	}
+	return float64(leaders), nil
 }
 
 // makeUnreachable injects a fault that makes a node unreachable without killing it. A single window covers

@@ -206,6 +206,7 @@ func (d disk) glob(t *testing.T, pattern string) []string {
 // webhook is an HTTP server that stands in for two Alertmanager receivers. It records the alerts sent to an
 // ordinary receiver, and the heartbeats (the always-firing Watchdog alert) sent to a dead man's switch.
 type webhook struct {
+	t *testing.T
 	// receivers is the YAML to set as warren:alertReceivers so that Alertmanager notifies this server.
 	receivers string
 
@@ -219,7 +220,7 @@ func newWebhook(t *testing.T, address string) *webhook {
 	t.Helper()
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", address+":0")
 	require.NoError(t, err)
-	w := &webhook{}
+	w := &webhook{t: t}
 	server := &httptest.Server{Listener: listener, Config: &http.Server{ReadHeaderTimeout: timeout, Handler: w}}
 	server.Start()
 	t.Cleanup(server.Close)
@@ -233,8 +234,9 @@ func newWebhook(t *testing.T, address string) *webhook {
 func (w *webhook) ServeHTTP(response http.ResponseWriter, request *http.Request) {
 	var notification struct {
 		Alerts []struct {
-			Status string
-			Labels map[string]string
+			Status   string
+			Labels   map[string]string
+			StartsAt time.Time
 		}
 	}
 	if err := json.NewDecoder(request.Body).Decode(&notification); err != nil {
@@ -246,6 +248,8 @@ func (w *webhook) ServeHTTP(response http.ResponseWriter, request *http.Request)
 	for _, alert := range notification.Alerts {
 		labels := alert.Labels
 		name := labels["alertname"]
+		w.t.Logf("%s: %s notified %s since %s: %v", time.Now().UTC().Format(time.TimeOnly), request.RemoteAddr,
+			alert.Status, alert.StartsAt.UTC().Format(time.TimeOnly), labels)
 		switch {
 		case request.URL.Path == "/heartbeat" && name == "Watchdog":
 			w.heartbeats = append(w.heartbeats, time.Now())

@@ -211,7 +211,9 @@ type webhook struct {
 	receivers string
 
 	mu sync.Mutex
-	// notified has an entry such as "NodeDown rabbit1" for each firing alert in each notification.
+	// notified has an entry such as "NodeDown rabbit1" for each firing alert in each notification. A
+	// notification about a resolved alert also lists the alerts of the same name that are still firing. Those
+	// are not recorded again.
 	notified   []string
 	heartbeats []time.Time
 }
@@ -232,19 +234,19 @@ func newWebhook(t *testing.T, address string) *webhook {
 }
 
 func (w *webhook) ServeHTTP(response http.ResponseWriter, request *http.Request) {
-	var notification struct {
-		Alerts []struct {
-			Status   string
-			Labels   map[string]string
-			StartsAt time.Time
-		}
+	type alert struct {
+		Status   string
+		Labels   map[string]string
+		StartsAt time.Time
 	}
+	var notification struct{ Alerts []alert }
 	if err := json.NewDecoder(request.Body).Decode(&notification); err != nil {
 		http.Error(response, err.Error(), http.StatusBadRequest)
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	isUpdate := slices.ContainsFunc(notification.Alerts, func(a alert) bool { return a.Status == "resolved" })
 	for _, alert := range notification.Alerts {
 		labels := alert.Labels
 		name := labels["alertname"]
@@ -256,7 +258,10 @@ func (w *webhook) ServeHTTP(response http.ResponseWriter, request *http.Request)
 		case alert.Status == "firing":
 			// Use whichever of these labels the alert has to identify what it is about. Absent labels are empty.
 			subject := labels["node"] + labels["balancer"] + labels["monitor"] + labels["queue"] + labels["task"]
-			w.notified = append(w.notified, strings.TrimSpace(name+" "+subject))
+			entry := strings.TrimSpace(name + " " + subject)
+			if !isUpdate || !slices.Contains(w.notified, entry) {
+				w.notified = append(w.notified, entry)
+			}
 		}
 	}
 }
@@ -266,6 +271,12 @@ func (w *webhook) notifications() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.notified)
+}
+
+func (w *webhook) assertNoDuplicates(t *testing.T) {
+	t.Helper()
+	notified := slices.Sorted(slices.Values(w.notifications()))
+	assert.Equal(t, slices.Compact(slices.Clone(notified)), notified, "each alert is notified once")
 }
 
 func (w *webhook) clearNotifications() {

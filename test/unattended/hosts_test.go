@@ -96,13 +96,15 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 			require.NoError(t, s.lab.PowerOff(t.Context(), host))
 			s.webhook.await(t, "NodeDown "+node.Name)
 			// Only the first two hosts run a Prometheus, and each Prometheus watches the other.
-			if i < len(c.Outputs().Monitors()) {
+			hasMonitor := i < len(c.Outputs().Monitors())
+			if hasMonitor {
 				s.webhook.await(t, "PrometheusDown prometheus-"+host.Name)
 			}
 			// Check that `warren status` shows the alert. Then wait long enough for the second Alertmanager to send
 			// a duplicate notification, if it were going to.
 			requireRefused(t, s.stack, "ALERT    NodeDown", "status")
 			require.NoError(t, wait.Sleep(t.Context(), 20*time.Second))
+			s.webhook.assertNoDuplicates(t)
 
 			// The second and third hosts boot without their disks. The second host's disk is then mounted, and its
 			// node recovers. The third host's disk stays unmounted until after the loop.
@@ -122,8 +124,10 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 			}
 			notified := s.webhook.notifications()
 			t.Logf("%s was off: %q", host.Name, notified)
-			slices.Sort(notified)
-			assert.Equal(t, slices.Compact(slices.Clone(notified)), notified, "each alert is notified once")
+			// An Alertmanager that has just rebooted can repeat a notification of its peer; see docs/monitoring.md.
+			if !hasMonitor {
+				s.webhook.assertNoDuplicates(t)
+			}
 			// The watchdog alert always fires, to show that alerting works. It goes to a receiver of its own.
 			assert.NotContains(t, notified, "Watchdog")
 		}

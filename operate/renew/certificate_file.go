@@ -48,7 +48,9 @@ type certificateFile struct {
 func certificateFiles(c *cluster.Cluster) []certificateFile {
 	var all []certificateFile
 	for _, node := range c.Nodes() {
-		reload := func(ctx context.Context) error { return c.RabbitMQ().ReloadCertificates(ctx, node.NodeName) }
+		reload := func(ctx context.Context) error {
+			return c.RabbitMQForOperations().ReloadCertificates(ctx, node.NodeName)
+		}
 		all = append(all, certificateFile{
 			name: node.Name, container: node.Container, path: topology.CertificatePath,
 			job: node.JoinJob, jobPath: topology.UploadedCertificatePath, reload: reload,

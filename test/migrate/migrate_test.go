@@ -145,7 +145,11 @@ func (p clusterPair) forTest(t *testing.T) clusterPair {
 	p.stack = p.stack.ForSubtest(t)
 	t.Cleanup(func() {
 		for _, c := range []*cluster.Cluster{p.new, p.old} {
-			for _, path := range []string{"vhosts/a", "vhosts/b", "vhosts/c", "users/" + user} {
+			for _, path := range []string{
+				"vhosts/a", "vhosts/b", "vhosts/c", "users/" + user,
+				// These remain only if the scenario has failed, and would make the next scenario fail too.
+				"users/" + definitions.MigrationName, "global-parameters/" + definitions.MigrationName,
+			} {
 				err := c.Send(context.Background(), c.Nodes()[0], livetest.RecoveryTimeout, http.MethodDelete, path, nil)
 				assert.True(t, err == nil || rabbitmq.IsNotFound(err), "%v", err)
 			}

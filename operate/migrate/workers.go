@@ -59,7 +59,9 @@ type missingWorkers map[shovelName]time.Time
 
 // update returns the record that follows an observation of the shovels that have no worker. It also returns
 // the shovels that have had no worker for missingWorkerTimeout, and restarts their timers.
-func (w missingWorkers) update(missing []shovelName, now time.Time) (next missingWorkers, overdue []shovelName) {
+func (w missingWorkers) update(
+	missing []shovelName, now time.Time,
+) (next missingWorkers, overdue []shovelName) {
 	next = missingWorkers{}
 	for _, name := range missing {
 		since, known := w[name]

@@ -61,7 +61,8 @@ var (
 func TestMigrationsUnderTraffic(t *testing.T) {
 	playScenarios(t, []scenario{
 		{"undisturbed", func(p clusterPair) { p.migrateEverything(smallBacklog, p.migrateOnce, func() {}) }},
-		{"command killed", func(p clusterPair) { p.migrateEverything(largeBacklog, p.migrateWithKills, func() {}) }},
+		{"command killed",
+			func(p clusterPair) { p.migrateEverything(largeBacklog, p.migrateWithKills, func() {}) }},
 		{"nodes killed", func(p clusterPair) { p.migrateEverything(largeBacklog, p.migrateOnce, p.killNodes) }},
 		// This scenario comes last, so that it runs on nodes that have been killed.
 		{"abort", testAbort},

@@ -136,7 +136,7 @@ func Queue(ctx context.Context, r RabbitMQ, node string, id plan.QueueID) (plan.
 
 // newOutside returns an Observer for use from outside the stack's network.
 func newOutside(r RabbitMQ) *Observer {
-	o := New(r, nil, nil)
+	o := New(withToolTimeout{r}, nil, nil)
 	o.outside = true
 	return o
 }

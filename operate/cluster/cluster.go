@@ -64,7 +64,7 @@ func Open(outputs topology.Outputs) (*Cluster, error) {
 			IdleConnTimeout: 100 * time.Millisecond, MaxIdleConnsPerHost: rabbitmq.Concurrency,
 		},
 	}
-	c.rabbit = c.newRabbitMQ(listTimeout)
+	c.rabbit = c.newRabbitMQ()
 	return c, nil
 }
 

@@ -19,29 +19,23 @@ const (
 	// RequestTimeout limits a single management API request. A node that has lost its peers responds slowly
 	// because it queries them first, and a paused node never responds.
 	RequestTimeout = 5 * time.Second
-	// listTimeout limits a request that lists all queues, and also each run of a CLI tool during an
-	// observation. On two busy cores, RabbitMQ 4.3 took 2 s to list 11,000 queues.
+	// listTimeout limits a request that lists all queues. On two busy cores, RabbitMQ 4.3 took 2 s to list
+	// 11,000 queues.
 	listTimeout = 20 * time.Second
-	// operationToolTimeout limits each run of a CLI tool during an operation. A tool starts an Erlang VM, which
-	// has taken more than 20 s on a machine that was busy moving messages.
-	operationToolTimeout = 2 * time.Minute
+	// toolTimeout limits each run of a CLI tool. A tool starts an Erlang VM, which has taken more than 20 s on
+	// a machine that was busy moving messages.
+	toolTimeout = 2 * time.Minute
 )
 
 // RabbitMQ returns a client for the stack's nodes that logs in as the administrator. It reaches the
 // management API through the published ports, and runs CLI tools through the Docker engines.
 func (c *Cluster) RabbitMQ() *rabbitmq.Client { return c.rabbit }
 
-// RabbitMQForOperations is like [Cluster.RabbitMQ], but waits longer for CLI tools. An observation should
-// give up on a slow node and report it, whereas an operation would fail without the node's answer.
-func (c *Cluster) RabbitMQForOperations() *rabbitmq.Client {
-	return c.newRabbitMQ(operationToolTimeout)
-}
-
-func (c *Cluster) newRabbitMQ(toolTimeout time.Duration) *rabbitmq.Client {
+func (c *Cluster) newRabbitMQ() *rabbitmq.Client {
 	return rabbitmq.New(rabbitmq.Config{
 		Username: c.outputs.Username, Password: c.outputs.Password, Locate: c.managementAddress,
 		Transport: c.transport,
-		Tools:     containerTools{c, toolTimeout}, Timeout: RequestTimeout, ListTimeout: listTimeout,
+		Tools:     containerTools{c}, Timeout: RequestTimeout, ListTimeout: listTimeout,
 	})
 }
 
@@ -57,18 +51,14 @@ func (c *Cluster) managementAddress(nodeHostname string, port int) (address stri
 }
 
 // containerTools runs RabbitMQ's CLI tools inside the container of the target node.
-type containerTools struct {
-	cluster *Cluster
-	// timeout limits each run of a tool.
-	timeout time.Duration
-}
+type containerTools struct{ cluster *Cluster }
 
 func (t containerTools) Run(ctx context.Context, command rabbitmq.Command) (string, error) {
 	node, err := t.cluster.Node(command.Node)
 	if err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(ctx, t.timeout)
+	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
 	output, err := t.cluster.DockerOn(node.Host).RunAsRabbitMQ(ctx, node.Container, command.Input,
 		append([]string{command.Tool}, command.Args...)...)

@@ -57,7 +57,7 @@ func (m *Migration) Plan(ctx context.Context) (Plan, error) {
 	if err != nil {
 		return Plan{}, err
 	}
-	snap.record.MaxMessageSize, err = m.Stack.RabbitMQForOperations().MaxMessageSize(ctx, m.New.Node().NodeName)
+	snap.record.MaxMessageSize, err = m.Stack.RabbitMQ().MaxMessageSize(ctx, m.New.Node().NodeName)
 	if err != nil {
 		return Plan{}, fmt.Errorf("reading the stack's max_message_size: %w", err)
 	}

@@ -49,7 +49,7 @@ func certificateFiles(c *cluster.Cluster) []certificateFile {
 	var all []certificateFile
 	for _, node := range c.Nodes() {
 		reload := func(ctx context.Context) error {
-			return c.RabbitMQForOperations().ReloadCertificates(ctx, node.NodeName)
+			return c.RabbitMQ().ReloadCertificates(ctx, node.NodeName)
 		}
 		all = append(all, certificateFile{
 			name: node.Name, container: node.Container, path: topology.CertificatePath,

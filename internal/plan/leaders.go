@@ -2,10 +2,19 @@ package plan
 
 // ReclaimLeaders returns the leadership transfers that give the node d.Self its share of the quorum queue
 // leaders, grouped by the current leader. Without these transfers, a restarted node would lead no queues,
-// because followers do not call an election while there is a leader. A node that already leads a queue gets
-// no transfers, so that leaders stay where an operator has placed them.
+// because followers do not call an election while there is a leader.
+//
+// A node that already leads at least half of an even share gets no transfers, so that a deployment does not
+// move leaders for a small gain. A restarted node can lead a few queues already, for example because
+// RabbitMQ places the leader of a new queue on the node that has the fewest leaders.
 func ReclaimLeaders(s State, d Desired) map[NodeName][]Action {
-	if s.Leaders()[d.Self] > 0 {
+	leaderCounts := s.Leaders()
+	total := 0
+	for _, count := range leaderCounts {
+		total += count
+	}
+	evenShare := float64(total) / float64(len(d.Names()))
+	if float64(leaderCounts[d.Self]) >= evenShare/2 {
 		return map[NodeName][]Action{}
 	}
 	return spreadLeaders(s, d, []NodeName{d.Self})

@@ -127,9 +127,11 @@ func HealAll(ctx context.Context, c *cluster.Cluster) error {
 		parallel.Each(targetContainers(c), func(containerName string) error {
 			return errors.Join(unpause(ctx, c, containerName), unthrottle(ctx, c, containerName))
 		}),
+		// A node on a faulty disk can exit at any moment, which would make the clearing of its filters fail.
+		// Unmounting kills such nodes, so it comes first.
+		unmountDisks(ctx, c),
 		parallel.Each(c.Nodes(), func(node topology.NodeOutput) error { return clearFilters(ctx, c, node) }),
 	)
-	err = errors.Join(err, unmountDisks(ctx, c))
 	// Now that the network is healed, nodes that wait for each other at boot can start together.
 	err = errors.Join(err, startAll(ctx, c, targetContainers(c)...))
 	for _, node := range c.Nodes() {

@@ -5,6 +5,7 @@ package dashboard
 import (
 	"context"
 	"errors"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -34,8 +35,6 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 	c := livetest.Connect(t, outputs)
 	client, err := prometheus.NewClient(outputs)
 	require.NoError(t, err)
-	output, err := s.Warren("declare").CombinedOutput()
-	require.NoErrorf(t, err, "%s", output)
 	livetest.WaitHealthy(t, c)
 	require.NoError(t, s.Warren("consume").Start()) // Both clients are stopped when the test ends.
 	// A count of 0 means that the producer never stops.
@@ -47,7 +46,17 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 			return NewPicture(status), err
 		},
 	}
-	require.NoError(t, wait.Sleep(t.Context(), 2*time.Minute)) // Collect some data for the plots.
+	require.NoError(t, wait.Within(t.Context(), 2*time.Minute, time.Second, "confirmed messages",
+		func(ctx context.Context) error {
+			rates, err := client.Query(ctx, `sum(rate(rabbitmq_global_messages_confirmed_total[20s])) > 0`)
+			if err == nil && len(rates) == 0 {
+				return errors.New("no messages are being confirmed")
+			}
+			return err
+		}))
+	if os.Getenv("WARREN_SCREENSHOTS") != "" {
+		require.NoError(t, wait.Sleep(t.Context(), 2*time.Minute)) // Collect some data for the plots.
+	}
 	saveScreenshots(t, page, "healthy")
 
 	kill, err := fault.Find("leader-killed")
@@ -71,5 +80,4 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 	assert.Regexp(t, `<b>[0-9.]+( k)?/s</b><span>confirmed</span>`, dom)
 	saveScreenshots(t, page, "killed-leader")
 	require.NoError(t, injection.Heal(t.Context()))
-	s.Destroy()
 }

@@ -70,6 +70,8 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 			livetest.WaitHealthy(t, c)
 			injection, err := f.Inject(t.Context(), c, target)
 			require.NoError(t, err)
+			// A missing diagnosis must not leave the fault in place for the remaining cases.
+			t.Cleanup(func() { assert.NoError(t, injection.Heal(context.Background())) })
 			for _, name := range test.diagnoses {
 				waitForDiagnosis(t, c, name)
 			}

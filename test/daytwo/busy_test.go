@@ -82,9 +82,11 @@ func importQueues(t *testing.T, c *cluster.Cluster, queueType string, names []st
 
 func countQueues(t *testing.T, c *cluster.Cluster) int {
 	t.Helper()
+	api := c.Management(t.Context(), c.Nodes()[0])
+	// RabbitMQ reads all queues even for a single page, which can take longer than cluster.RequestTimeout.
+	api.SetTimeout(settleTimeout)
 	// Request a page with a single queue, because only the total count is needed.
-	listed, err := c.Management(t.Context(), c.Nodes()[0]).PagedListQueuesWithParameters(map[string][]string{
-		"page": {"1"}, "page_size": {"1"}})
+	listed, err := api.PagedListQueuesWithParameters(map[string][]string{"page": {"1"}, "page_size": {"1"}})
 	require.NoError(t, err)
 	return listed.FilteredCount
 }

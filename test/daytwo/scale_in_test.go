@@ -74,7 +74,12 @@ func testLateClassicQueue(t *testing.T, s *livestack.Stack, c *cluster.Cluster) 
 	}()
 	s.Configure(map[string]any{"warren:nodes": 3})
 	_, err := s.Up(t.Context())
-	require.NoError(t, <-declared)
+	select {
+	case <-jobStarted:
+		require.NoError(t, <-declared)
+	default:
+		require.Fail(t, "the deployment ended before its reconcile job started", "%v", err)
+	}
 	require.ErrorContains(t, err, "rabbit@rabbit5 cannot leave the cluster")
 	assert.ErrorContains(t, err, queue.Name)
 	assert.True(t, c.Serves(t.Context(), c.Nodes()[4]), "the node is back in service")

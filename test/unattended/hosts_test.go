@@ -226,8 +226,10 @@ func TestMaintenanceOfEveryHost(t *testing.T) {
 			require.NoError(t, json.Unmarshal(output, &startReport))
 			t.Logf("leaders after the start of %s: %v", node.Name, startReport.Leaders)
 		}
+		// Wait while the consumers are still connected. Once they have left, the messages in the classic queues
+		// make the alert ConsumersGone pending.
+		s.awaitQuiet(t)
 	})
-	s.awaitQuiet(t)
 	assert.Empty(t, s.webhook.notifications())
 	counts := slices.Collect(maps.Values(startReport.Leaders))
 	assert.LessOrEqual(t, slices.Max(counts)-slices.Min(counts), 1, "leaders: %v", startReport.Leaders)

@@ -4,6 +4,8 @@ package unattended
 
 import (
 	"context"
+	"crypto/x509"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -32,7 +34,11 @@ import (
 //
 //cluster:long
 func TestTimersAndAlerts(t *testing.T) {
-	const lifetime = 3 * time.Minute
+	// A certificate can have as little as half of its lifetime left after a renewal, and that must be enough
+	// for a deployment or a backup on a busy machine.
+	const lifetime = 4 * time.Minute
+	// lifetimes is for how many lifetimes the renewals run under traffic.
+	const lifetimes = 3
 	rules := filepath.Join(t.TempDir(), "rules.yml")
 	writeRule := func(expr string) {
 		text := fmt.Sprintf("groups: [{name: own, rules: [{alert: Own, expr: '%s'}]}]", expr)
@@ -51,9 +57,20 @@ func TestTimersAndAlerts(t *testing.T) {
 	writeRule(`rabbitmq_detailed_queue_messages{queue="slow"} > 50`)
 	s.MustUp()
 	hook := newWebhook(t, s.Gateway())
-	s.Configure(map[string]any{"warren:tlsLifetime": "3m"})
+	s.Configure(map[string]any{"warren:tlsLifetime": fmt.Sprintf("%.0fm", lifetime.Minutes())})
 	s.SetSecret("warren:alertReceivers", hook.receivers)
 	c := livetest.Connect(t, s.MustUp())
+	// The certificates have aged during the deployment, possibly enough for a warning. Start with fresh ones.
+	runWarren(t, s, "renew")
+	client, err := prometheus.NewClient(c.Outputs())
+	require.NoError(t, err)
+	const certificateAlerts = `ALERTS{alertname=~"Certificate.*"}`
+	eventually(t, "no certificate alerts", func() bool {
+		alerts, err := client.Query(t.Context(), certificateAlerts)
+		return err == nil && len(alerts) == 0
+	})
+	hook.clearNotifications()
+	quietSince := time.Now()
 
 	units := t.TempDir()
 	backups := t.TempDir()
@@ -83,7 +100,7 @@ func TestTimersAndAlerts(t *testing.T) {
 		defer stopConnections()
 		stopBacklogs := createBacklogs(t, c)
 		defer stopBacklogs()
-		for start := time.Now(); time.Since(start) < 3*lifetime; {
+		for start := time.Now(); time.Since(start) < lifetimes*lifetime; {
 			output := runUnit(topology.TaskRenew)
 			if strings.Contains(output, "renewed") {
 				renewals++
@@ -92,17 +109,16 @@ func TestTimersAndAlerts(t *testing.T) {
 			require.NoError(t, wait.Sleep(t.Context(), 10*time.Second))
 		}
 	})
-	// A certificate is renewed at least twice per lifetime, and the loop ran for three lifetimes.
-	assert.GreaterOrEqual(t, renewals, 6)
+	// A certificate is renewed at least twice per lifetime.
+	assert.GreaterOrEqual(t, renewals, 2*lifetimes)
 	assert.Equal(t, containers, startTimes(t, s), "nothing was restarted")
 	// Only the queue "slow" may cause alerts: the built-in backlog alert, and the custom alert "Own". The
 	// webhook records each alert as its name, a space, and then its node label and queue label without a
 	// separator.
 	assert.ElementsMatch(t, []string{"QueueBacklog slow", "Own " + customAlertNode(t, c) + "slow"},
 		hook.notifications())
-	client, err := prometheus.NewClient(c.Outputs())
-	require.NoError(t, err)
-	warnings, err := client.Query(t.Context(), `max_over_time(ALERTS{alertname=~"Certificate.*"}[15m])`)
+	warnings, err := client.Query(t.Context(),
+		fmt.Sprintf("max_over_time(%s[%ds])", certificateAlerts, int(time.Since(quietSince).Seconds())))
 	require.NoError(t, err)
 	assert.Empty(t, warnings, "no certificate alert may fire or be pending")
 
@@ -123,7 +139,11 @@ func TestTimersAndAlerts(t *testing.T) {
 	eventually(t, "a certificate expiry warning", func() bool {
 		return slices.Contains(hook.notifications(), "CertificateEnds")
 	})
-	eventually(t, "the expiry", func() bool { return c.CheckAMQP(t.Context(), c.Nodes()[0]) != nil })
+	eventually(t, "the expiry", func() bool {
+		_, err := c.CertificateOf(t.Context(), c.Nodes()[0])
+		invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
+		return ok && invalid.Reason == x509.Expired
+	})
 	t.Log(runUnit(topology.TaskRenew))
 	livetest.WaitHealthy(t, c)
 	runWarren(t, s, "timers", "--remove")

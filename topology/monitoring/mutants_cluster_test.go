@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"warren/topology"
 )
@@ -71,8 +72,9 @@ func TestEveryMutantIsCaught(t *testing.T) {
 				continue // The mutation does not apply to this rule.
 			}
 			t.Run(rule.Name+": "+name, func(t *testing.T) {
-				_, err := runScenarios(t, mutated, scenariosByAlert[rule.Name])
-				assert.Error(t, err, "no scenario distinguishes the mutant from the original rule")
+				output, err := runScenarios(t, mutated, scenariosByAlert[rule.Name])
+				require.Error(t, err, "no scenario distinguishes the mutant from the original rule")
+				assert.Contains(t, output+err.Error(), "got:", "promtool must fail because the alerts differ")
 			})
 		}
 	}

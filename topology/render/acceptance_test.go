@@ -96,8 +96,15 @@ func TestNodesBootWithTheGoldenFiles(t *testing.T) {
 			administrator, err := os.ReadFile(filepath.Join(dir, "administrator.json"))
 			require.NoError(t, err)
 			assert.Equal(t, "204", node.send(t, "POST", "/api/definitions", agentPassword, string(administrator)))
-			assert.Equal(t, wantEffectiveSettings(cluster), node.eval(t, effectiveSettingsQuery(cluster)),
-				"effective settings")
+			// Retry, because the node compiles and starts Warren's modules in the background after it has booted.
+			assert.NoError(t, wait.Within(t.Context(), 2*time.Minute, time.Second, "the effective settings",
+				func(context.Context) error {
+					got, want := node.eval(t, effectiveSettingsQuery(cluster)), wantEffectiveSettings(cluster)
+					if got != want {
+						return fmt.Errorf("got %s, want %s", got, want)
+					}
+					return nil
+				}))
 			assert.Equal(t, "200", node.send(t, "GET", "/api/users", agentPassword, ""),
 				"the agent must be able to list users")
 			assert.Equal(t, "401", node.send(t, "GET", "/api/users", agentPassword+"x", ""))

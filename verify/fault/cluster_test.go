@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -47,7 +48,10 @@ func TestFaultsOfFiveNodesTakeEffectAndAreHealed(t *testing.T) {
 
 func injectAndHealEach(t *testing.T, c *cluster.Cluster, faults []fault.Fault) {
 	require.NotEmpty(t, faults)
-	target := livetest.DeclareQuorumQueue(t, c)
+	// The queue has a replica on every node, so that a minority of five nodes consists of two nodes.
+	target := livetest.DeclareQueue(t, c, "warren-test", map[string]any{
+		topology.QueueTypeArgument: topology.QuorumQueue, "x-quorum-initial-group-size": len(c.Nodes()),
+	})
 	for _, f := range faults {
 		t.Run(f.Name, func(t *testing.T) {
 			if err := f.Available(c); err != nil {
@@ -88,11 +92,18 @@ func awaitProblem(ctx context.Context, c *cluster.Cluster) error {
 //cluster:shared
 func TestFaultWithoutEffectIsAnError(t *testing.T) {
 	c := livetest.Open(t)
-	// Both helpers, from export_test.go, inject a fault that deliberately has no effect.
-	_, err := fault.CutNothing(t.Context(), c)
-	assert.ErrorContains(t, err, "rabbit1 still reaches")
-	_, err = fault.RaiseNoAlarm(t.Context(), c)
-	assert.ErrorContains(t, err, "expected a memory alarm, found none")
+	// Both helpers, from export_test.go, inject a fault that deliberately has no effect. They run at the same
+	// time, because each of them waits for the effect until its timeout expires.
+	var injections sync.WaitGroup
+	injections.Go(func() {
+		_, err := fault.CutNothing(t.Context(), c)
+		assert.ErrorContains(t, err, "rabbit1 still reaches")
+	})
+	injections.Go(func() {
+		_, err := fault.RaiseNoAlarm(t.Context(), c)
+		assert.ErrorContains(t, err, "expected a memory alarm, found none")
+	})
+	injections.Wait()
 	leftovers, err := fault.Leftovers(t.Context(), c)
 	require.NoError(t, err)
 	assert.Empty(t, leftovers, "a fault that had no effect must still be healed")

@@ -21,6 +21,17 @@ import (
 // concurrency is the maximum number of changes that are applied at the same time.
 const concurrency = 8
 
+// sequentialKinds are the kinds of definitions whose changes are applied one at a time.
+var sequentialKinds = []definitions.Kind{
+	// RabbitMQ re-evaluates all queues for every policy change. Applying several policies at once took 30 s
+	// with 1,000 queues, and left some queues without their federation links.
+	definitions.Policy, definitions.OperatorPolicy,
+	// RabbitMQ starts and stops all shovels under one cluster-wide lock (see rabbit_shovel_locks.erl). A
+	// request that finds the lock taken sleeps for up to 8 s before it tries again, so other requests can keep
+	// overtaking it until it times out.
+	definitions.Parameter,
+}
+
 // Options controls what [State.Apply] does in addition to declaring missing definitions.
 type Options struct {
 	// Passwords contains the passwords of the users that have no password hash, by user name.
@@ -395,10 +406,7 @@ func (r *applier) applyConcurrently(
 ) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrency)
-	// RabbitMQ re-evaluates all queues for every policy change. Applying several policies at once took 30 s
-	// with 1,000 queues, and left some queues without their federation links.
-	policies := []definitions.Kind{definitions.Policy, definitions.OperatorPolicy}
-	if len(changes) > 0 && slices.Contains(policies, changes[0].Kind) {
+	if len(changes) > 0 && slices.Contains(sequentialKinds, changes[0].Kind) {
 		group.SetLimit(1)
 	}
 	applied := make([]bool, len(changes))

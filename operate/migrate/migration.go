@@ -140,7 +140,9 @@ func (m *Migration) poll(step func(snapshot) error) func(context.Context) error 
 		if _, refused := errors.AsType[*refusalError](err); refused {
 			return wait.Abort(err)
 		}
-		if err != nil && ctx.Err() == nil {
+		// A step that adds many links can outlast the wait. Its error is still reported, because it explains why
+		// the wait has failed.
+		if err != nil && !errors.Is(err, context.Cause(ctx)) {
 			m.Progress.PrintLines(err.Error())
 		}
 		return err

@@ -29,13 +29,6 @@ import (
 // responseTimeout is how long a port may take to respond.
 const responseTimeout = 5 * time.Second
 
-// These are the default plain-text ports of a load balancer in a stack with several hosts. The outputs of a
-// stack with TLS list only the TLS ports.
-const (
-	balancerAMQPPort       = 5670
-	balancerManagementPort = 15670
-)
-
 // TestHostsWithTLSOnly deploys a three-host stack that requires TLS, and renews its certificates. It then
 // allows plain-text connections, and forbids them again. Each of these two changes causes a rolling
 // restart.
@@ -99,7 +92,9 @@ func requireTLS(t *testing.T, c *cluster.Cluster, allowsPlainText bool) {
 		for _, b := range out.LoadBalancers {
 			if b.Host == host.Name {
 				requireMetrics(t, config, host.Address, topology.BalancerMetricsPort, topology.BalancerMetricsTLSPort)
-				ports = append(ports, balancerAMQPPort, balancerManagementPort, topology.StatsPort)
+				// The outputs list the load balancer's TLS ports. Subtracting the offset gives the plain-text ports.
+				ports = append(ports, b.AMQPPort-livestack.TLSOffset, b.ManagementPort-livestack.TLSOffset,
+					b.StatsPort-livestack.TLSOffset)
 			}
 		}
 		for _, port := range ports {

@@ -117,29 +117,33 @@ func recordTraffic(
 		return nil
 	})
 	require.NoError(t, err)
-	if missing > 0 {
+	result = checker.Check(h, nil)
+	usualGap = checker.TypicalGap(h)
+	if missing > 0 || result.Overall.Confirms.Longest.Length() > maxScaleGap+checker.Slack(usualGap) {
 		saveDiagnostics(t, c, h)
 	}
-	usualGap = checker.TypicalGap(h)
 	t.Logf("%s: in 90%% of the seconds, no gap in confirms was longer than %v", name,
 		usualGap.Round(time.Millisecond))
-	return checker.Check(h, nil), usualGap
+	return result, usualGap
 }
 
-// saveDiagnostics saves the information needed to investigate missing messages: the state of the queues,
-// the history and the nodes' logs.
+// saveDiagnostics saves the information needed to investigate missing messages or a long outage: the state
+// of the queues, the history and the nodes' logs.
 func saveDiagnostics(t *testing.T, c *cluster.Cluster, h history.History) {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "warren-missing-")
+	dir, err := os.MkdirTemp("", "warren-diagnostics-")
 	require.NoError(t, err)
-	t.Logf("messages are missing; the history and the nodes' logs are in %s", dir)
+	t.Logf("the history and the nodes' logs are in %s", dir)
 	require.NoError(t, h.Save(filepath.Join(dir, "history.gz")))
 	output, err := c.Run(t.Context(), c.Nodes()[0].Container, "rabbitmqctl", "list_queues", "--quiet",
 		"name", "messages_ready", "messages_unacknowledged", "consumers", "leader", "online")
 	t.Logf("the queues (%v):\n%s", err, output)
 	for _, node := range c.Nodes() {
 		log, err := c.Logs(t.Context(), node.Container, h.Started, time.Now())
-		require.NoError(t, err)
+		if err != nil { // A scale-in may have removed the node.
+			t.Log(err)
+			continue
+		}
 		require.NoError(t, os.WriteFile(filepath.Join(dir, node.Name+".log"), []byte(log), 0o600))
 	}
 }

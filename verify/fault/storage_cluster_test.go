@@ -33,7 +33,7 @@ func TestFaultyDisksUnderTraffic(t *testing.T) {
 	rig := scenario.ClusterRig{
 		Cluster: c,
 		Queue:   traffic.Queue{Type: "quorum"},
-		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 20, Size: 256},
+		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 100, Size: 256},
 	}
 	suite := scenario.Suite{
 		Runner: scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()},

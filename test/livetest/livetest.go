@@ -129,11 +129,12 @@ func DeclareQueue(t *testing.T, c *cluster.Cluster, name string, arguments map[s
 	return fault.Target{VHost: "/", Queue: name}
 }
 
-// DeclareQuorumQueue declares a quorum queue with three replicas, and deletes it when the test ends.
+// DeclareQuorumQueue declares a quorum queue with a replica on every node, and deletes it when the test
+// ends.
 func DeclareQuorumQueue(t *testing.T, c *cluster.Cluster) fault.Target {
 	t.Helper()
 	return DeclareQueue(t, c, "warren-test", map[string]any{topology.QueueTypeArgument: topology.QuorumQueue,
-		"x-quorum-initial-group-size": 3})
+		"x-quorum-initial-group-size": len(c.Nodes())})
 }
 
 // CallAPI sends a management API request to any node that responds.

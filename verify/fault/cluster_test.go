@@ -48,10 +48,7 @@ func TestFaultsOfFiveNodesTakeEffectAndAreHealed(t *testing.T) {
 
 func injectAndHealEach(t *testing.T, c *cluster.Cluster, faults []fault.Fault) {
 	require.NotEmpty(t, faults)
-	// The queue has a replica on every node, so that a minority of five nodes consists of two nodes.
-	target := livetest.DeclareQueue(t, c, "warren-test", map[string]any{
-		topology.QueueTypeArgument: topology.QuorumQueue, "x-quorum-initial-group-size": len(c.Nodes()),
-	})
+	target := livetest.DeclareQuorumQueue(t, c)
 	for _, f := range faults {
 		t.Run(f.Name, func(t *testing.T) {
 			if err := f.Available(c); err != nil {

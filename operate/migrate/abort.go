@@ -254,13 +254,19 @@ func (m *Migration) examineMessages(
 // drain moves the messages of the stack's queues back to the old cluster. It links the queues, and waits
 // until they have been empty for quietPeriod. It returns the last snapshot.
 func (m *Migration) drain(ctx context.Context) (snapshot, error) {
+	// Replacing the links of thousands of queues takes many minutes. It has its own wait, so that this time
+	// does not count as time in which no message was moved.
+	err := m.waitUntil(ctx, drainTimeout, "the stack's queues to be linked", func(snap snapshot) error {
+		return m.linkBack(ctx, snap, planAbort(snap, m.New.Owned).linkable)
+	})
+	if err != nil {
+		return snapshot{}, err
+	}
+
 	var last snapshot
 	emptySince := time.Now()
-	err := m.waitUntil(ctx, drainTimeout, "the stack's queues to stay empty", func(snap snapshot) error {
+	err = m.waitUntil(ctx, drainTimeout, "the stack's queues to stay empty", func(snap snapshot) error {
 		last = snap
-		if err := refuseAlarms(snap.old.alarms()); err != nil {
-			return err
-		}
 		queues := planAbort(snap, m.New.Owned)
 		if err := m.linkBack(ctx, snap, queues.linkable); err != nil {
 			return err
@@ -318,8 +324,12 @@ func undrained(snap snapshot, queues abortPlan) (remaining int, waitingFor strin
 	return remaining, waitingFor
 }
 
-// linkBack replaces all links with links that move messages back to the old cluster.
+// linkBack replaces all links with links that move messages back to the old cluster. It refuses to do so
+// while the old cluster has an alarm.
 func (m *Migration) linkBack(ctx context.Context, snap snapshot, linkable []queue) error {
+	if err := refuseAlarms(snap.old.alarms()); err != nil {
+		return err
+	}
 	var linked []queue
 	var shovels []definitions.Item
 	for _, from := range linkable {

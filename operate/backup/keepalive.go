@@ -29,6 +29,9 @@ func keepQueuesAlive(
 	ctx context.Context, c *cluster.Cluster, declarations []string, queues []plan.QueueID,
 	restore func(context.Context) error,
 ) error {
+	if len(declarations)+len(queues) == 0 {
+		return restore(ctx)
+	}
 	k, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (keepAlive, error) {
 		return startKeepAlive(ctx, c, node, declarations, queues)
 	})

@@ -91,35 +91,25 @@ func (r *checkpoint) releaseAll(
 	if err := r.countUnrecordedMoves(ctx, broker); err != nil {
 		return Report{}, err
 	}
-	// This check must come before keepQueuesAlive, which would declare an expired queue again.
-	if err := r.checkQueuesExist(ctx, c); err != nil {
-		return Report{}, err
-	}
-	if err := r.save(target); err != nil {
-		return Report{}, err
-	}
 
 	var queues []plan.QueueID
 	for _, h := range r.HeldQueues {
 		queues = append(queues, h.QueueID)
 	}
-	if len(queues)+len(r.Declarations) == 0 {
-		return r.finalReport(nil), nil
-	}
-	reasonByQueue := map[plan.QueueID]string{}
-	err := keepQueuesAlive(ctx, c, r.Declarations, queues, func(ctx context.Context) error {
-		for i := range r.HeldQueues {
-			h := &r.HeldQueues[i]
-			if h.Done {
-				continue
-			}
-			reason, err := r.release(ctx, broker, h, target, progress)
-			if err != nil {
-				return fmt.Errorf("moving back the messages of %s: %w", formatQueues([]plan.QueueID{h.QueueID}, 1), err)
-			}
-			reasonByQueue[h.QueueID] = reason
+	var reasonByQueue map[plan.QueueID]string
+	// The order matters. The existing queues are protected first, so that none can expire after the check. The
+	// other queues are declared last, because that would hide that a queue has expired.
+	err := keepQueuesAlive(ctx, c, nil, queues, func(ctx context.Context) error {
+		if err := r.checkQueuesExist(ctx, c); err != nil {
+			return err
 		}
-		return nil
+		if err := r.save(target); err != nil {
+			return err
+		}
+		return keepQueuesAlive(ctx, c, r.Declarations, nil, func(ctx context.Context) (err error) {
+			reasonByQueue, err = r.releaseRemaining(ctx, broker, target, progress)
+			return err
+		})
 	})
 	if err != nil {
 		return Report{}, errors.Join(err, r.save(target))
@@ -133,6 +123,27 @@ func (r *checkpoint) releaseAll(
 		}
 	}
 	return r.finalReport(reasonByQueue), nil
+}
+
+// releaseRemaining empties the holding queues that are not empty yet. For each queue whose messages have to
+// stay in the holding queue, it returns the reason.
+func (r *checkpoint) releaseRemaining(
+	ctx context.Context, broker *messages.Broker, target Target, progress progress.Func,
+) (map[plan.QueueID]string, error) {
+	reasonByQueue := map[plan.QueueID]string{}
+	for i := range r.HeldQueues {
+		h := &r.HeldQueues[i]
+		if h.Done {
+			continue
+		}
+		reason, err := r.release(ctx, broker, h, target, progress)
+		if err != nil {
+			return nil, fmt.Errorf("moving back the messages of %s: %w",
+				formatQueues([]plan.QueueID{h.QueueID}, 1), err)
+		}
+		reasonByQueue[h.QueueID] = reason
+	}
+	return reasonByQueue, nil
 }
 
 // countUnrecordedMoves counts the messages that an interrupted run moved out of a holding queue without

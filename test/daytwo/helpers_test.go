@@ -3,6 +3,7 @@
 package daytwo
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -11,9 +12,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/moby/moby/client"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -109,6 +112,7 @@ func recordTraffic(
 	t *testing.T, c *cluster.Cluster, name string, config traffic.Config, do func(),
 ) (result checker.Result, usualGap time.Duration) {
 	t.Helper()
+	stopAndGetLogs := followLogs(t, c)
 	h, missing, err := traffic.Background{
 		Config: config, Name: name, Before: warmUp, After: time.Second,
 		Timeout: settleTimeout, Drain: drainTimeout,
@@ -116,20 +120,46 @@ func recordTraffic(
 		do()
 		return nil
 	})
+	firstLogs := stopAndGetLogs()
 	require.NoError(t, err)
 	result = checker.Check(h, nil)
 	usualGap = checker.TypicalGap(h)
 	if missing > 0 || result.Overall.Confirms.Longest.Length() > maxScaleGap+checker.Slack(usualGap) {
-		saveDiagnostics(t, c, h)
+		saveDiagnostics(t, c, h, firstLogs)
 	}
 	t.Logf("%s: in 90%% of the seconds, no gap in confirms was longer than %v", name,
 		usualGap.Round(time.Millisecond))
 	return result, usualGap
 }
 
+// followLogs collects what the nodes' current containers log from now on, because a deployment deletes a
+// container's log together with the container. The returned function stops the collection, and returns the
+// logs by node name.
+func followLogs(t *testing.T, c *cluster.Cluster) (stopAndGet func() map[string]*bytes.Buffer) {
+	ctx, stop := context.WithCancel(t.Context())
+	options := client.ContainerLogsOptions{Follow: true, Timestamps: true, Tail: "0"}
+	logs := map[string]*bytes.Buffer{}
+	var followers sync.WaitGroup
+	for _, node := range c.Nodes() {
+		log := &bytes.Buffer{}
+		logs[node.Name] = log
+		followers.Go(func() {
+			err := c.DockerOn(node.Host).CopyLogs(ctx, node.Container, options, log, log)
+			fmt.Fprintf(log, "end of the log (error: %v)\n", err)
+		})
+	}
+	return func() map[string]*bytes.Buffer {
+		stop()
+		followers.Wait()
+		return logs
+	}
+}
+
 // saveDiagnostics saves the information needed to investigate missing messages or a long outage: the state
-// of the queues, the history and the nodes' logs.
-func saveDiagnostics(t *testing.T, c *cluster.Cluster, h history.History) {
+// of the queues, the history and the nodes' logs. firstLogs is the result of followLogs.
+func saveDiagnostics(
+	t *testing.T, c *cluster.Cluster, h history.History, firstLogs map[string]*bytes.Buffer,
+) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "warren-diagnostics-")
 	require.NoError(t, err)
@@ -139,6 +169,8 @@ func saveDiagnostics(t *testing.T, c *cluster.Cluster, h history.History) {
 		"name", "messages_ready", "messages_unacknowledged", "consumers", "leader", "online")
 	t.Logf("the queues (%v):\n%s", err, output)
 	for _, node := range c.Nodes() {
+		firstFile := filepath.Join(dir, node.Name+".first.log")
+		require.NoError(t, os.WriteFile(firstFile, firstLogs[node.Name].Bytes(), 0o600))
 		log, err := c.Logs(t.Context(), node.Container, h.Started, time.Now())
 		if err != nil { // A scale-in may have removed the node.
 			t.Log(err)

@@ -28,7 +28,11 @@ const (
 // TestManyQueues performs a rolling restart of a cluster that has a thousand quorum queues with long names.
 // It then replaces the volume of a node, and checks that every queue gets its replica back.
 //
+// The cluster needs both cores. Next to another stack, one run of a command-line tool took more than a
+// minute, and the nodes reached their stop deadline before they had transferred their leaders.
+//
 //cluster:long
+//cluster:alone
 func TestManyQueues(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:memoryLimit": "1GiB", "warren:monitoring": map[string]any{"queues": []string{".*-0001"}},

@@ -34,7 +34,8 @@ const (
 //	//cluster:shared
 //	func TestWorkloads(t *testing.T) {
 //
-// The prefix is followed by the name of a tier, or by "shared" if the test uses the shared stack.
+// The prefix is followed by the name of a tier, by "shared" if the test uses the shared stack, or by "alone"
+// if the test needs the whole machine.
 const directivePrefix = "//cluster:"
 
 // clusterTest is a test function that needs a Docker engine.
@@ -45,6 +46,8 @@ type clusterTest struct {
 	tier tier
 	// usesSharedStack is true if the runner must deploy a stack for the test. Other tests deploy their own.
 	usesSharedStack bool
+	// runsAlone is true if no other test may run at the same time.
+	runsAlone bool
 }
 
 // pkg returns the test's package in the form that `go test` accepts, such as "./verify/fault".
@@ -103,8 +106,11 @@ func parseTests(file string, source []byte) ([]clusterTest, error) {
 				test.tier = tier(directive)
 			case "shared":
 				test.usesSharedStack = true
+			case "alone":
+				test.runsAlone = true
 			default:
-				return nil, fmt.Errorf("%s: %s has the unknown directive %s%s: use short, long, manual or shared",
+				return nil, fmt.Errorf(
+					"%s: %s has the unknown directive %s%s: use short, long, manual, shared or alone",
 					file, test.name, directivePrefix, directive)
 			}
 		}

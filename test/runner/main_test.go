@@ -29,9 +29,11 @@ func TestNamedPackagesRunInFull(t *testing.T) {
 
 func TestDirectivesAreParsed(t *testing.T) {
 	const source = "package p\n\nfunc TestMain(m *testing.M) {}\n\nfunc TestPlain(t *testing.T) {}\n\n" +
-		"// A comment.\n//\n//cluster:long\n//cluster:shared\nfunc TestDeclared(t *testing.T) {}\n"
+		"// A comment.\n//\n//cluster:long\n//cluster:shared\n//cluster:alone\nfunc TestDeclared(t *testing.T) {}\n"
 	plain := clusterTest{name: "TestPlain", file: "p/p_test.go", tier: tierShort}
-	declared := clusterTest{name: "TestDeclared", file: "p/p_test.go", tier: tierLong, usesSharedStack: true}
+	declared := clusterTest{
+		name: "TestDeclared", file: "p/p_test.go", tier: tierLong, usesSharedStack: true, runsAlone: true,
+	}
 
 	tests, err := parseTests("p/p_test.go", []byte("//go:build cluster\n\n"+source))
 	require.NoError(t, err)

@@ -137,21 +137,36 @@ func (s *suite) run(ctx context.Context) error {
 	s.report.Printf("%s to run, of %d. Their output goes to %s.", english.Plural(len(pending), "test"),
 		len(selected), logDirectory)
 
-	queue := make(chan clusterTest, len(pending))
+	var alone, together []clusterTest
 	for _, test := range pending {
-		queue <- test
+		if test.runsAlone {
+			alone = append(alone, test)
+		} else {
+			together = append(together, test)
+		}
 	}
-	close(queue)
-	errs := make([]error, workers)
-	var group sync.WaitGroup
-	for i := range workers {
-		group.Go(func() { errs[i] = s.work(ctx, queue) })
-	}
-	group.Wait()
+	aloneErr := s.runConcurrently(ctx, alone, 1)
+	togetherErr := s.runConcurrently(ctx, together, workers)
 
 	s.report.Printf("Finished after %s.", time.Since(s.started).Round(time.Second))
 	saveErr := s.save()
-	return errors.Join(errors.Join(errs...), saveErr, s.checkAllPassed(selected))
+	return errors.Join(aloneErr, togetherErr, saveErr, s.checkAllPassed(selected))
+}
+
+// runConcurrently starts the tests in the given order, and runs at most limit of them at the same time.
+func (s *suite) runConcurrently(ctx context.Context, tests []clusterTest, limit int) error {
+	queue := make(chan clusterTest, len(tests))
+	for _, test := range tests {
+		queue <- test
+	}
+	close(queue)
+	errs := make([]error, limit)
+	var group sync.WaitGroup
+	for i := range limit {
+		group.Go(func() { errs[i] = s.work(ctx, queue) })
+	}
+	group.Wait()
+	return errors.Join(errs...)
 }
 
 // selectTests applies --long, --shard and --only. A test's shard does not depend on earlier results, so that

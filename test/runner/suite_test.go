@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,6 +22,8 @@ import (
 type fakeRepository struct {
 	t    *testing.T
 	root string
+	// tests is a copy of sampleTests that a test may change.
+	tests []clusterTest
 	// outcomes contains the outcomes of the tests that do not pass, by name.
 	outcomes map[string]outcome
 	// onRun, if set, is called while a test is running.
@@ -30,7 +33,7 @@ type fakeRepository struct {
 }
 
 func newFakeRepository(t *testing.T) *fakeRepository {
-	r := &fakeRepository{t: t, root: t.TempDir(), stackOf: map[string]string{}}
+	r := &fakeRepository{t: t, root: t.TempDir(), tests: slices.Clone(sampleTests), stackOf: map[string]string{}}
 	_, err := git(t.Context(), r.root, "init", "--quiet")
 	require.NoError(t, err)
 	for _, file := range []string{"infra/up.go", "docs/diagram.png", "test/helper.go"} {
@@ -57,12 +60,12 @@ func (r *fakeRepository) runSuite(ctx context.Context, args ...string) ([]string
 func (r *fakeRepository) run(ctx context.Context, args ...string) ([]string, error) {
 	options, err := parseSuiteOptions(args)
 	require.NoError(r.t, err)
-	record, err := loadRecord(ctx, r.root, sampleTests)
+	record, err := loadRecord(ctx, r.root, r.tests)
 	require.NoError(r.t, err)
 
 	var mu sync.Mutex
 	var started []string
-	s := &suite{suiteOptions: options, tests: sampleTests, commit: "abc1234", record: record}
+	s := &suite{suiteOptions: options, tests: r.tests, commit: "abc1234", record: record}
 	var deployed, removed atomic.Int32
 	s.deploySharedStack = func(context.Context) ([]string, func() error, error) {
 		remove := func() error {
@@ -144,6 +147,28 @@ func TestTheBudgetLimitsWhichTestsStart(t *testing.T) {
 		started, err = r.runSuite(t.Context(), "--budget", "30m", "--rerun", "--only", "TestUp")
 		assert.Empty(t, started)
 		assert.ErrorContains(t, err, "1 test did not run")
+	})
+}
+
+func TestATestCanHaveTheMachineToItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFakeRepository(t)
+		r.tests[1].runsAlone = true
+		var running atomic.Int32
+		r.onRun = func(test clusterTest) {
+			running.Add(1)
+			defer running.Add(-1)
+			time.Sleep(time.Minute)
+			if test.runsAlone {
+				assert.EqualValues(t, 1, running.Load())
+			}
+			time.Sleep(time.Minute)
+		}
+
+		start := time.Now()
+		_, err := r.runSuite(t.Context())
+		require.NoError(t, err)
+		assert.Equal(t, 6*time.Minute, time.Since(start), "the other three tests run two at a time")
 	})
 }
 

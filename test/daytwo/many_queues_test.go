@@ -29,7 +29,7 @@ const (
 // It then replaces the volume of a node, and checks that every queue gets its replica back.
 //
 // The cluster needs both cores. Next to another stack, one run of a command-line tool took more than a
-// minute, and the nodes reached their stop deadline before they had transferred their leaders.
+// minute, and two of the three nodes stopped before their agents had transferred all leaders.
 //
 //cluster:long
 //cluster:alone

@@ -204,9 +204,9 @@ func (e *Executor) enableFlags(ctx context.Context, state plan.State, member str
 	return nil
 }
 
-// Transfer transfers the leadership of one or more queues away from a single node. actions must not be
-// empty. It makes one call for all queues, because each call starts an Erlang VM, which would delay a node
-// that is handing over its queues in order to stop.
+// Transfer transfers the leadership of one or more queues. actions must not be empty. It makes one call for
+// all queues, to the node that leads the first queue, because each call starts an Erlang VM and would
+// therefore slow down a rolling restart.
 func (e *Executor) Transfer(ctx context.Context, actions []plan.Action) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -92,11 +92,13 @@ func (j *job) announceAddress(ctx context.Context, calls *sync.WaitGroup) {
 // reclaimLeaders makes the node the leader of its share of the quorum queues. A failed transfer is
 // harmless, because the queue keeps its current leader.
 func (j *job) reclaimLeaders(ctx context.Context, state plan.State) {
-	for from, transfers := range plan.ReclaimLeaders(state, j.desired) {
-		j.log.Info("transferring queue leaders to this node", "queues", len(transfers), "from", from)
-		if err := j.executor.Transfer(ctx, transfers); err != nil {
-			j.log.Warn("could not transfer all queue leaders", "error", err)
-		}
+	transfers := plan.ReclaimLeaders(state, j.desired)
+	if len(transfers) == 0 {
+		return
+	}
+	j.log.Info("transferring queue leaders to this node", "queues", len(transfers))
+	if err := j.executor.Transfer(ctx, transfers); err != nil {
+		j.log.Warn("could not transfer all queue leaders", "error", err)
 	}
 }
 

@@ -46,7 +46,7 @@ type Observer interface {
 type Actor interface {
 	// Do carries out one action, whose preconditions were checked against state.
 	Do(ctx context.Context, action plan.Action, state plan.State) error
-	// Transfer carries out several leadership transfers from the same node in one call.
+	// Transfer carries out several leadership transfers in one call.
 	Transfer(ctx context.Context, actions []plan.Action) error
 }
 

@@ -1,13 +1,13 @@
 package plan
 
 // ReclaimLeaders returns the leadership transfers that give the node d.Self its share of the quorum queue
-// leaders, grouped by the current leader. Without these transfers, a restarted node would lead no queues,
-// because followers do not call an election while there is a leader.
+// leaders. Without these transfers, a restarted node would lead no queues, because followers do not call an
+// election while there is a leader.
 //
 // A node that already leads at least half of an even share gets no transfers, so that a deployment does not
 // move leaders for a small gain. A restarted node can lead a few queues already, for example because
 // RabbitMQ places the leader of a new queue on the node that has the fewest leaders.
-func ReclaimLeaders(s State, d Desired) map[NodeName][]Action {
+func ReclaimLeaders(s State, d Desired) []Action {
 	leaderCounts := s.Leaders()
 	total := 0
 	for _, count := range leaderCounts {
@@ -15,14 +15,14 @@ func ReclaimLeaders(s State, d Desired) map[NodeName][]Action {
 	}
 	evenShare := float64(total) / float64(len(d.Names()))
 	if float64(leaderCounts[d.Self]) >= evenShare/2 {
-		return map[NodeName][]Action{}
+		return nil
 	}
 	return spreadLeaders(s, d, []NodeName{d.Self})
 }
 
 // BalanceLeaders returns the leadership transfers that spread the quorum queue leaders over the nodes as
-// evenly as their replicas allow. The transfers are grouped by the current leader.
-func BalanceLeaders(s State, d Desired) map[NodeName][]Action { return spreadLeaders(s, d, d.Names()) }
+// evenly as their replicas allow.
+func BalanceLeaders(s State, d Desired) []Action { return spreadLeaders(s, d, d.Names()) }
 
 // Leaders counts the quorum queues that each node leads.
 func (s *State) Leaders() map[NodeName]int {
@@ -38,7 +38,7 @@ func (s *State) Leaders() map[NodeName]int {
 // spreadLeaders plans leadership transfers to the target nodes, one at a time. Each time, it picks the
 // current leader and the target whose leader counts differ the most. It stops when no possible transfer
 // would make the counts more even.
-func spreadLeaders(s State, d Desired, targets []NodeName) map[NodeName][]Action {
+func spreadLeaders(s State, d Desired, targets []NodeName) []Action {
 	p := &planner{Evaluator: NewEvaluator(s, d), rules: allRules}
 	type route struct{ from, to NodeName }
 	// candidates contains, for each pair of nodes, the transfers whose preconditions are all met.
@@ -57,7 +57,7 @@ func spreadLeaders(s State, d Desired, targets []NodeName) map[NodeName][]Action
 
 	leaderCounts := s.Leaders()
 	moved := map[QueueID]bool{}
-	transfers := map[NodeName][]Action{}
+	var transfers []Action
 	for {
 		var best route
 		// gap is the largest difference in leader counts found so far. It must exceed 1, because with a
@@ -80,7 +80,7 @@ func spreadLeaders(s State, d Desired, targets []NodeName) map[NodeName][]Action
 			continue
 		}
 		moved[next.Queue] = true
-		transfers[best.from] = append(transfers[best.from], next)
+		transfers = append(transfers, next)
 		leaderCounts[best.from]--
 		leaderCounts[best.to]++
 	}

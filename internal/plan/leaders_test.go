@@ -2,6 +2,7 @@ package plan_test
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"testing"
 
@@ -47,13 +48,12 @@ func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			transfers := plan.ReclaimLeaders(*test.state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3))
-			assert.Len(t, transfers, len(test.want))
-			for from, count := range test.want {
-				assert.Len(t, transfers[from], count, from)
-				for _, a := range transfers[from] {
-					assert.Equal(t, []plan.NodeName{from, rabbit(3)}, []plan.NodeName{a.Node, a.Target})
-				}
+			taken := map[plan.NodeName]int{}
+			for _, a := range transfers {
+				assert.Equal(t, rabbit(3), a.Target)
+				taken[a.Node]++
 			}
+			assert.True(t, maps.Equal(test.want, taken), "want %v, got %v", test.want, taken)
 		})
 	}
 }
@@ -62,13 +62,36 @@ func TestBalancedLeadersDifferByAtMostOne(t *testing.T) {
 	for _, leaders := range [][]int{{1, 1, 1, 1, 1, 1, 1}, {1, 1, 1, 1, 2, 2, 2, 3}, {1, 2, 3, 3}} {
 		state := serving(3, queuesLedBy(leaders...)...)
 		leaderCounts := state.Leaders()
-		for from, actions := range plan.BalanceLeaders(*state, desiredStack(plan.ScopeJoin, 1, 2, 3)) {
-			for _, a := range actions {
-				leaderCounts[from]--
-				leaderCounts[a.Target]++
-			}
+		for _, a := range plan.BalanceLeaders(*state, desiredStack(plan.ScopeJoin, 1, 2, 3)) {
+			leaderCounts[a.Node]--
+			leaderCounts[a.Target]++
 		}
 		counts := []int{leaderCounts[rabbit(1)], leaderCounts[rabbit(2)], leaderCounts[rabbit(3)]}
 		assert.LessOrEqual(t, slices.Max(counts)-slices.Min(counts), 1, leaders)
+	}
+}
+
+// In each case, node 1 stops. want is the number of queue leaders that each other node takes over.
+func TestAStoppingNodeSpreadsItsLeaders(t *testing.T) {
+	for name, test := range map[string]struct {
+		state *plan.State
+		want  map[plan.NodeName]int
+	}{
+		"the other nodes share the load": {serving(3, queuesLedBy(1, 1, 2, 2, 3, 3)...),
+			map[plan.NodeName]int{rabbit(2): 1, rabbit(3): 1}},
+		"a node without leaders comes first": {serving(3, queuesLedBy(1, 1, 2, 2)...),
+			map[plan.NodeName]int{rabbit(3): 2}},
+		"only a node with a replica can lead": {serving(4, quorum("a", 1, 2, 4), quorum("b", 1, 2, 4)),
+			map[plan.NodeName]int{rabbit(2): 1, rabbit(4): 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			received := map[plan.NodeName]int{}
+			for _, a := range plan.Plan(*test.state, withSelf(desiredStack(plan.ScopeStop, 1, 2, 3), 1)).Actions {
+				if a.Verb == plan.TransferLeadership {
+					received[a.Target]++
+				}
+			}
+			assert.Equal(t, test.want, received)
+		})
 	}
 }

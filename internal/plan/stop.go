@@ -20,8 +20,6 @@ func (p *planner) stop() {
 	// The node has booted but its state is unclear. It may be serving, or it may be drained. Before RabbitMQ
 	// 3.11, it takes a while to detect that a node is drained.
 	case p.Desired.HasBooted && (self.State == StateUnknown || self.State == Starting):
-		// The node has booted but its state is unclear. It may be serving, or it may be drained, which takes a
-		// while to detect before RabbitMQ 3.11.
 		if p.Desired.DeadlinePassed {
 			p.stopWithoutWaiting(stopAction)
 		} else {
@@ -61,11 +59,8 @@ func (p *planner) stopServing(self Node, stopAction Action) {
 		p.wait(unmet...)
 		return
 	}
-	for i := range p.Queues {
-		q := &p.Queues[i]
-		if to := p.leadershipTarget(q, self.Name); q.Leader == self.Name && to != "" {
-			p.add(p.transfer(q, self.Name, to))
-		}
+	if !p.Desired.DrainOnly {
+		p.transferLeadersFrom(self.Name)
 	}
 	p.add(drain)
 	p.add(p.stopNode(self.Name))
@@ -97,16 +92,33 @@ func (p *planner) mustYield(self Node) bool {
 	return len(NewEvaluator(othersRevived, p.Desired).Unmet(p.stopNode(self.Name))) > 0
 }
 
-// leadershipTarget returns the node to transfer a queue's leadership to, or an empty name if there is none.
-// The target's replica must be able to take over immediately.
-func (p *planner) leadershipTarget(q *Queue, from NodeName) NodeName {
-	if q.Type != Quorum || p.Desired.DrainOnly {
-		return ""
-	}
-	for _, r := range q.Replicas {
-		if r.Node != from && r.Available() && p.Node(r.Node).State == Serving {
-			return r.Node
+// transferLeadersFrom plans the leadership transfers of all quorum queues that a node leads. It spreads the
+// leaders over the other nodes, so that no single node has to take over the whole load.
+func (p *planner) transferLeadersFrom(node NodeName) {
+	leaderCounts := p.Leaders()
+	for i := range p.Queues {
+		q := &p.Queues[i]
+		if q.Type != Quorum || q.Leader != node {
+			continue
+		}
+		if to := p.leadershipTarget(q, leaderCounts); to != "" {
+			p.add(p.transfer(q, node, to))
+			leaderCounts[to]++
 		}
 	}
-	return ""
+}
+
+// leadershipTarget returns the node to transfer a queue's leadership to, or an empty name if there is none.
+// Of the nodes whose replica can take over immediately, it chooses the node with the fewest leaders.
+func (p *planner) leadershipTarget(q *Queue, leaderCounts map[NodeName]int) NodeName {
+	var target NodeName
+	for _, r := range q.Replicas {
+		if r.Node == q.Leader || !r.Available() || p.Node(r.Node).State != Serving {
+			continue
+		}
+		if target == "" || leaderCounts[r.Node] < leaderCounts[target] {
+			target = r.Node
+		}
+	}
+	return target
 }

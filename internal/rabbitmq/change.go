@@ -46,9 +46,10 @@ type Transfer struct {
 	To string
 }
 
-// TransferLeadership transfers the leadership of quorum queues away from a node, and waits until each
-// transfer has succeeded or failed. RabbitMQ has no endpoint or command for this. A failed transfer does
-// not block the others, and the error lists the reasons for all failures.
+// TransferLeadership asks a node to transfer the leadership of quorum queues, and waits until each transfer
+// has succeeded or failed. The node does not have to be the leader of the queues. RabbitMQ has no endpoint
+// or command for this. A failed transfer does not block the others, and the error lists the reasons for all
+// failures.
 func (c *Client) TransferLeadership(ctx context.Context, node string, transfers []Transfer) error {
 	if len(transfers) == 0 {
 		return nil

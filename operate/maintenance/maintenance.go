@@ -353,17 +353,14 @@ func (m Maintenance) balanceLeaders(
 			if err != nil {
 				return err
 			}
-			pending := 0
-			var failures []error
-			for from, actions := range plan.BalanceLeaders(state, m.Cluster.Desired()) {
-				pending += len(actions)
-				m.Progress.Printf("Transferring %s from %s.", english.Plural(len(actions), "leader"), from.Host())
-				for chunk := range slices.Chunk(actions, batchSize) {
+			transfers := plan.BalanceLeaders(state, m.Cluster.Desired())
+			if pending := len(transfers); pending > 0 {
+				m.Progress.Printf("Transferring %s.", english.Plural(pending, "leader"))
+				var failures []error
+				for batch := range slices.Chunk(transfers, batchSize) {
 					failures = append(failures,
-						m.Cluster.RabbitMQ().TransferLeadership(ctx, string(from), toLeadershipTransfers(chunk)))
+						m.Cluster.RabbitMQ().TransferLeadership(ctx, string(batch[0].Node), toLeadershipTransfers(batch)))
 				}
-			}
-			if pending > 0 {
 				return wait.AtStage(pending,
 					errors.Join(append(failures, fmt.Errorf("%d leaders still have to be transferred", pending))...))
 			}

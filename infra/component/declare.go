@@ -192,12 +192,16 @@ func (h *dockerHost) await(ctx *pulumi.Context, c *docker.Container, g goal) pul
 	if ctx.DryRun() || h.unreachable {
 		return created(c)
 	}
-	return c.ID().ApplyT(func(pulumi.ID) ([]pulumi.Resource, error) {
-		show := func(text string) { _ = ctx.Log.Info(text, &pulumi.LogArgs{Resource: c, Ephemeral: true}) }
-		if g.needsRerun != nil && g.needsRerun() {
+	return c.ID().ApplyT(func(id pulumi.ID) ([]pulumi.Resource, error) {
+		switch {
+		case g.needsRerun != nil && g.needsRerun():
 			// The error is ignored, because awaitGoal reports a job that does not start.
 			_ = h.engine.Start(h.waitCtx, g.container)
+		case g.isJob && h.Live.HadSucceeded(h.host, g.container, string(id)):
+			// The jobs wait for each other, so asking a remote engine again would delay every later resource.
+			return []pulumi.Resource{c}, nil
 		}
+		show := func(text string) { _ = ctx.Log.Info(text, &pulumi.LogArgs{Resource: c, Ephemeral: true}) }
 		err := awaitGoal(h.waitCtx, h.engine, g, func(condition string) { show("waiting: " + condition) })
 		if err != nil {
 			return nil, h.fail(ctx, c, err)

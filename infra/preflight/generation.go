@@ -51,6 +51,14 @@ func (s *LiveState) jobGeneration(key ObjectKey, hasWork bool) string {
 	return s.generation(key, hasWork || !c.Succeeded)
 }
 
+// HadSucceeded reports whether the named job on a host had already exited with status 0 before this
+// deployment. id is the current ID of the job's container. If this deployment has replaced that container,
+// the result is false.
+func (s *LiveState) HadSucceeded(host, container, id string) bool {
+	job := s.Containers[ObjectKey{host, container}]
+	return job.ID == id && job.Succeeded
+}
+
 // Generation returns the generation of the named container on a host. A lost container, which no longer
 // works and will not recover by itself, gets a new generation, which makes Pulumi replace it.
 func (s *LiveState) Generation(host, container string) string {

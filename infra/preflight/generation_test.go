@@ -101,3 +101,14 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 			plan.Desired{Scope: plan.ScopeReconcile, Nodes: nodes}), name)
 	}
 }
+
+func TestOnlyTheSameContainerOfAJobHadSucceeded(t *testing.T) {
+	live := &LiveState{Containers: map[ObjectKey]Container{
+		{"h1", "join"}:      {ID: "old", Succeeded: true},
+		{"h1", "reconcile"}: {ID: "failed"},
+	}}
+	assert.True(t, live.HadSucceeded("h1", "join", "old"))
+	assert.False(t, live.HadSucceeded("h1", "join", "new"), "the deployment has replaced the job")
+	assert.False(t, live.HadSucceeded("h2", "join", "old"), "the job has moved to another host")
+	assert.False(t, live.HadSucceeded("h1", "reconcile", "failed"))
+}

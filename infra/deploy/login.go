@@ -2,9 +2,8 @@ package deploy
 
 import (
 	"context"
-	"strings"
 
-	"warren/infra/preflight"
+	"warren/internal/engine"
 	"warren/internal/project"
 )
 
@@ -24,13 +23,6 @@ func StartLogins(ctx context.Context, dir, stack string) {
 	}
 	hosts, _ := settings.hosts()
 	for _, host := range hosts {
-		if !strings.HasPrefix(host.Engine, "ssh://") {
-			continue
-		}
-		go func() {
-			if docker, err := preflight.ConnectIfReachable(ctx, host); err == nil {
-				_ = docker.Close()
-			}
-		}()
+		go func() { _ = engine.LogIn(ctx, host) }()
 	}
 }

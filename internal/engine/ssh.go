@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"github.com/docker/cli/cli/connhelper"
+	"github.com/docker/cli/cli/connhelper/commandconn"
 	"github.com/docker/cli/cli/connhelper/ssh"
 	"github.com/moby/moby/client"
 	"golang.org/x/sys/unix"
@@ -54,11 +56,7 @@ func sshClientOptions(host topology.Host) ([]client.Opt, error) {
 	}
 	socket := sync.OnceValue(func() string { return controlSocket(socketParent, destination, host.SSHOptions) })
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		expireLogin(socket())
-		awaitPendingLogin(ctx, socket())
-		// The user's options come first, because ssh uses the first value that it finds for each option.
-		options := slices.Concat(host.SSHOptions, sharingOptions(socket()))
-		helper, err := connhelper.GetConnectionHelperWithSSHOpts(host.Engine, options)
+		helper, err := connhelper.GetConnectionHelperWithSSHOpts(host.Engine, joinLogin(ctx, host, socket()))
 		if err != nil {
 			return nil, err
 		}
@@ -70,6 +68,40 @@ func sshClientOptions(host topology.Host) ([]client.Opt, error) {
 	}
 	// The client needs a URL for its requests, but never resolves the host name in it.
 	return []client.Opt{client.WithHost("http://docker.example.com"), client.WithDialContext(dial)}, nil
+}
+
+// LogIn logs in to the host of an ssh:// engine, so that the connections of the next few seconds can share
+// the login. It does not connect to the engine, because that would start the docker command on the host. It
+// does nothing for other engines.
+func LogIn(ctx context.Context, host topology.Host) error {
+	if !strings.HasPrefix(host.Engine, sshScheme) {
+		return nil
+	}
+	destination, err := ssh.ParseURL(host.Engine)
+	if err != nil {
+		return err
+	}
+	options := joinLogin(ctx, host, controlSocket(socketParent, destination, host.SSHOptions))
+	// This runs ssh as package connhelper does: with the same timeout, and without access to the terminal.
+	args := slices.Concat(options, []string{"-o", "ConnectTimeout=30", "-T"}, destination.Args("true"))
+	conn, err := commandconn.New(ctx, "ssh", args...)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	stopClosing := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer stopClosing()
+	_, err = io.Copy(io.Discard, conn)
+	return err
+}
+
+// joinLogin returns the options for a new ssh process that shares the login behind a control socket. It
+// first waits for that login if it is still in progress.
+func joinLogin(ctx context.Context, host topology.Host, socket string) []string {
+	expireLogin(socket)
+	awaitPendingLogin(ctx, socket)
+	// The user's options come first, because ssh uses the first value that it finds for each option.
+	return slices.Concat(host.SSHOptions, sharingOptions(socket))
 }
 
 // expireLogin keeps new connections from using a login that is older than sharingPeriod, by removing its

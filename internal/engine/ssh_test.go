@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,6 +12,8 @@ import (
 	"github.com/docker/cli/cli/connhelper/ssh"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/topology"
 )
 
 // socketFor calls controlSocket with the real ssh command, but without its configuration files.
@@ -63,6 +66,24 @@ func TestConnectionsWaitForALoginThatIsInProgress(t *testing.T) {
 		time.AfterFunc(loginWait/4, func() { assert.NoError(t, os.WriteFile(socket, nil, 0o600)) })
 		assert.Less(t, waitTime(), loginWait/2, "the fourth connection waits until that login has succeeded")
 	})
+}
+
+func TestLogInOpensASharedLoginWithoutStartingDocker(t *testing.T) {
+	// The fake ssh command prints a configuration when it is called with -G, and records any other call.
+	dir := t.TempDir()
+	calls := filepath.Join(dir, "calls")
+	script := fmt.Sprintf("#!/bin/sh\nif [ \"$1\" = -G ]; then echo \"$0\"; else echo \"$*\" >>%q; fi\n", calls)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "ssh"), []byte(script), 0o700))
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+
+	require.NoError(t, LogIn(t.Context(), topology.Host{Engine: "tcp://192.0.2.1:2376"}))
+	assert.NoFileExists(t, calls, "this engine is not reached over SSH")
+
+	host := topology.Host{Engine: "ssh://root@192.0.2.1", SSHOptions: []string{"-i", "key"}}
+	require.NoError(t, LogIn(t.Context(), host))
+	arguments, err := os.ReadFile(calls)
+	require.NoError(t, err)
+	assert.Regexp(t, `^-i key -o ControlMaster=auto .* 192\.0\.2\.1 true\n$`, string(arguments))
 }
 
 func TestTheUsersOwnSSHSettingsTakePrecedence(t *testing.T) {

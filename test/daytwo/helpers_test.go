@@ -124,7 +124,7 @@ func recordTraffic(
 	require.NoError(t, err)
 	result = checker.Check(h, nil)
 	usualGap = checker.TypicalGap(h)
-	if missing > 0 || result.Overall.Confirms.Longest.Length() > maxScaleGap+checker.Slack(usualGap) {
+	if missing > 0 || result.Overall.Confirms.Longest.Length() > maxRestartGap+checker.Slack(usualGap) {
 		saveDiagnostics(t, c, h, firstLogs)
 	}
 	t.Logf("%s: in 90%% of the seconds, no gap in confirms was longer than %v", name,

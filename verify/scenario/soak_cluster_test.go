@@ -26,8 +26,12 @@ import (
 // does by rerunning subsets of the plan. The plans are short and start with that fault, so that shrinking
 // needs few runs.
 //
+// The first case publishes more than a thousand messages per second. Next to this test, a rolling restart in
+// another test took five times as long as usual, and exceeded its limit for gaps in confirms.
+//
 //cluster:long
 //cluster:shared
+//cluster:alone
 func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 	c := livetest.Open(t)
 	victim, other := c.Nodes()[1], c.Nodes()[2]

@@ -127,7 +127,7 @@ func (h Host) namespaceFile() string { return filepath.Join("/run/netns", h.name
 // removeNamespace removes the host's network namespace and its veth pair.
 func (h Host) removeNamespace(ctx context.Context) error {
 	var problems []error
-	if exists("/sys/class/net/" + h.link()) {
+	if linkExists(h.link()) {
 		problems = append(problems, run(ctx, "ip", "link", "delete", h.link()))
 	}
 	if exists(h.namespaceFile()) {
@@ -139,10 +139,17 @@ func (h Host) removeNamespace(ctx context.Context) error {
 // removeNetwork removes the bridge and its iptables rules.
 func (l *Lab) removeNetwork(ctx context.Context) error {
 	err := l.removeFirewallRules(ctx)
-	if exists("/sys/class/net/" + l.bridge()) {
+	if linkExists(l.bridge()) {
 		err = errors.Join(err, run(ctx, "ip", "link", "delete", l.bridge()))
 	}
 	return err
+}
+
+// linkExists reports whether this process's network namespace contains a network interface. It does not
+// look in /sys/class/net, which shows the original namespace after `nsenter --net`.
+func linkExists(name string) bool {
+	_, err := net.InterfaceByName(name)
+	return err == nil
 }
 
 func exists(path string) bool {

@@ -49,7 +49,7 @@ func (l *Lab) PowerOff(ctx context.Context, h Host) error {
 
 // Unplug disconnects a host from the network. Its processes keep running.
 func (h Host) Unplug(ctx context.Context) error {
-	if !exists("/sys/class/net/" + h.link()) {
+	if !linkExists(h.link()) {
 		return nil
 	}
 	return run(ctx, "ip", "link", "set", h.link(), "down")

@@ -99,9 +99,17 @@ func (c *Cluster) Restart(ctx context.Context, containerName string, grace time.
 }
 
 // Pause freezes all processes of a container. Their connections stay open, but carry no traffic.
+//
+// If Docker 20.10 freezes a container while `docker exec` is starting a process in it, the container can no
+// longer be unpaused (https://github.com/moby/moby/issues/27272). That engine answers a request to inspect
+// the container only after such a process has started, so Pause inspects the container first. The deadlock
+// is still possible if a process starts between the two requests.
 func (c *Cluster) Pause(ctx context.Context, containerName string) error {
-	_, err := c.DockerOf(containerName).ContainerPause(ctx, containerName, client.ContainerPauseOptions{})
-	if err != nil {
+	docker := c.DockerOf(containerName)
+	if _, err := docker.Inspect(ctx, containerName); err != nil {
+		return fmt.Errorf("pausing %s: %w", containerName, err)
+	}
+	if _, err := docker.ContainerPause(ctx, containerName, client.ContainerPauseOptions{}); err != nil {
 		return fmt.Errorf("pausing %s: %w", containerName, err)
 	}
 	return nil

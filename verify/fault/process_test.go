@@ -43,6 +43,24 @@ func TestInterruptedKillIsHealedOnceTheNodeHasExited(t *testing.T) {
 	assert.True(t, started.Load())
 }
 
+// Docker 20.10 deadlocks if it pauses a container in which `docker exec` is starting a process. Like that
+// engine, the fake responds to an inspection only when the process has started.
+func TestPauseWaitsForAStartingProcess(t *testing.T) {
+	var processStarted atomic.Bool
+	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
+		"GET /containers/{name}/json": func(w http.ResponseWriter, r *http.Request) {
+			processStarted.Store(true)
+			enginetest.RespondJSON(`{"State": {"Status": "running"}}`)(w, r)
+		},
+		"POST /containers/{name}/pause": func(http.ResponseWriter, *http.Request) {
+			assert.True(t, processStarted.Load(), "the container was paused while a process was starting")
+		},
+	}}
+	engine.Start(t)
+	c := enginetest.Open(t, topology.Config{})
+	require.NoError(t, c.Pause(t.Context(), c.Nodes()[0].Container))
+}
+
 // A busy engine can take longer to respond to a pause request than the whole pause is meant to last. The
 // length of the pause must therefore be counted from the engine's response, not from the request.
 func TestPauseLastsAsLongAsRequested(t *testing.T) {

@@ -4,6 +4,7 @@ package hosts
 
 import (
 	"context"
+	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -26,12 +27,18 @@ func labResources(t *testing.T, name string) []string {
 	var resources []string
 	for _, pattern := range []string{
 		stateRoot + "/" + name, runRoot + "/" + name, "/run/netns/wh-" + name + "-*",
-		"/sys/class/net/wh-" + name + "*", "/sys/fs/cgroup/*/warren-hosts/" + name,
-		"/sys/fs/cgroup/warren-hosts/" + name,
+		"/sys/fs/cgroup/*/warren-hosts/" + name, "/sys/fs/cgroup/warren-hosts/" + name,
 	} {
 		paths, err := filepath.Glob(pattern)
 		require.NoError(t, err)
 		resources = append(resources, paths...)
+	}
+	links, err := net.Interfaces()
+	require.NoError(t, err)
+	for _, link := range links {
+		if strings.HasPrefix(link.Name, "wh-"+name) {
+			resources = append(resources, link.Name)
+		}
 	}
 	for _, table := range []string{"filter", "nat"} {
 		rules, err := commandOutput(t.Context(), "iptables", "-w", "-t", table, "-S")

@@ -5,10 +5,12 @@ package daytwo
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -150,10 +152,35 @@ func findFaultWithHealRetry(name string) (fault.Fault, error) {
 			return nil, err
 		}
 		return &fault.Injection{Description: injection.String(), Undo: func(ctx context.Context) error {
-			return wait.Until(ctx, time.Second, "a container to heal", injection.Heal)
+			return wait.Until(ctx, time.Second, "a container to heal", func(ctx context.Context) error {
+				if err := checkNoContainerIsBeingCreated(ctx, c); err != nil {
+					return err
+				}
+				return injection.Heal(ctx)
+			})
 		}}, nil
 	}
 	return f, err
+}
+
+// checkNoContainerIsBeingCreated returns an error while the deployment has created the container of a node or
+// of the load balancer, but has not started it yet. Healing must not start such a container. The Docker
+// provider may still be copying files into it, and would then wait for it to exit.
+func checkNoContainerIsBeingCreated(ctx context.Context, c *cluster.Cluster) error {
+	names := []string{c.Outputs().LoadBalancer.Container}
+	for _, node := range c.Nodes() {
+		names = append(names, node.Container)
+	}
+	for _, name := range names {
+		state, err := c.State(ctx, name)
+		if err != nil {
+			return err
+		}
+		if state == container.StateCreated {
+			return fmt.Errorf("the deployment has not started %s yet", name)
+		}
+	}
+	return nil
 }
 
 // watchStops records which nodes receive SIGTERM, until the returned function is called. None of the

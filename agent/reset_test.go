@@ -8,9 +8,11 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"warren/internal/observe"
 	"warren/internal/plan"
+	"warren/internal/rabbitmq"
 	"warren/test/testcluster"
 	"warren/topology"
 )
@@ -45,10 +47,15 @@ func TestANodeThatWasResetWaitsForItsCluster(t *testing.T) {
 			cluster.StartNodes()
 			originalClusterID := awaitCluster()
 
+			usesMnesia := observer.Observe(t.Context()).Metadata.Store == plan.Mnesia
+
 			first, second, third := cluster.Container("rabbit1"), cluster.Container("rabbit2"),
 				cluster.Container("rabbit3")
 			cluster.Docker("exec", "--user", "rabbitmq", "--env", "HOME="+topology.DataPath, first,
 				"sh", "-c", "rabbitmqctl stop_app && rabbitmqctl reset")
+			if usesMnesia {
+				syncMnesiaLog(t, cluster, "rabbit2", "rabbit3")
+			}
 			cluster.Docker("kill", first, second, third)
 			cluster.Docker("start", first)
 			cluster.Await("rabbit1 to report that it has no data", func(ctx context.Context) error {
@@ -61,5 +68,18 @@ func TestANodeThatWasResetWaitsForItsCluster(t *testing.T) {
 			assert.Equal(t, originalClusterID, awaitCluster())
 			assert.Contains(t, cluster.Docker("logs", first), "this node was reset")
 		})
+	}
+}
+
+// syncMnesiaLog writes Mnesia's transaction log to disk on the given nodes. Mnesia buffers this log, and
+// nodes that are killed immediately after a member has left can fail to boot. See "Nodes keep waiting for
+// Mnesia tables" in docs/troubleshooting.md.
+func syncMnesiaLog(t *testing.T, cluster *testcluster.Cluster, hosts ...string) {
+	t.Helper()
+	for _, host := range hosts {
+		_, err := cluster.Run(t.Context(), rabbitmq.Command{
+			Tool: rabbitmq.CTL, Node: topology.NodeName(host), Args: []string{"eval", "ok = mnesia:sync_log()."},
+		})
+		require.NoError(t, err)
 	}
 }

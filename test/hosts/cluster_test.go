@@ -33,6 +33,9 @@ const (
 	// detectionTimeout is how long the other hosts may take to detect the loss of a host, even on a busy
 	// machine.
 	detectionTimeout = 2 * time.Minute
+	// portCheckExpiry is how long the container of an interrupted port check may keep its ports. It exits two
+	// minutes after its Erlang VM has booted.
+	portCheckExpiry = 3 * time.Minute
 )
 
 // newLab starts a lab, which is a set of simulated hosts on this machine, and loads the images that a stack
@@ -223,27 +226,80 @@ func TestAStackOnThreeHosts(t *testing.T) {
 	assert.Empty(t, leftovers(t, hosts, s.Cluster))
 }
 
-// TestAHostIsReplacedInTwoAttempts starts to replace a running host, kills the deployment, and deploys
-// again.
+// TestAHostIsReplacedAfterKilledDeployments replaces a running host. The first deployment is killed while it
+// checks the ports of the new host, and the second while it changes the cluster. The third must finish the
+// replacement.
 //
 //cluster:long
-func TestAHostIsReplacedInTwoAttempts(t *testing.T) {
+func TestAHostIsReplacedAfterKilledDeployments(t *testing.T) {
 	l, hosts := newLab(t, "attempts", 4)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts[:3], "warren:ports": nil})
 	c := livetest.Connect(t, s.MustUp())
 	require.NoError(t, publishConfirmed(t.Context(), c.Outputs().AMQPURL))
 	hosts[3].Zone = hosts[2].Zone
 	s.Configure(map[string]any{"warren:hosts": []topology.Host{hosts[0], hosts[1], hosts[3]}})
-	// After this delay, Pulumi has received the program's outputs, but the node on the replaced host has not
-	// been removed yet.
-	const killAfter = 15 * time.Second
-	require.True(t, s.UpAndKill(killAfter))
+
+	// The first container that publishes the inter-node port on the new host belongs to the port check. If
+	// the deployment cannot remove that container, it must exit by itself and release the ports.
+	newHost := connectToHost(t, hosts[3])
+	require.True(t, s.UpAndKillWhen(func(ctx context.Context) bool {
+		names, err := interNodePublishers(ctx, newHost)
+		return err == nil && len(names) > 0
+	}))
+	require.NoError(t, wait.Within(t.Context(), portCheckExpiry, time.Second, "the port check to exit",
+		func(ctx context.Context) error {
+			names, err := interNodePublishers(ctx, newHost)
+			if err != nil {
+				return err
+			}
+			if len(names) > 0 {
+				return fmt.Errorf("these containers still publish ports: %v", names)
+			}
+			return nil
+		}))
+
+	jobHost := connectToHost(t, hosts[0])
+	jobName := c.Outputs().ReconcileJob
+	previousJob, err := jobHost.Inspect(t.Context(), jobName)
+	require.NoError(t, err)
+	require.True(t, s.UpAndKillWhen(func(ctx context.Context) bool {
+		job, err := jobHost.Inspect(ctx, jobName)
+		return err == nil && job.ID != previousJob.ID && job.State.Running
+	}))
+	require.NotEmpty(t, leftovers(t, hosts[2:3], s.Cluster), "the replacement must be unfinished")
+
 	s.WarrenUp()
 	c = livetest.Connect(t, s.Outputs())
 	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStallTimeout))
 	assert.Equal(t, []string{"h1", "h2", "h4"}, nodeHosts(c))
 	assertHostForgotten(t, s, c, l.Hosts[2])
 	assert.Empty(t, leftovers(t, hosts[2:3], s.Cluster))
+}
+
+// connectToHost returns a client for the Docker engine of a host. The client is closed when the test ends.
+func connectToHost(t *testing.T, host topology.Host) *engine.Client {
+	t.Helper()
+	docker, err := engine.Connect(host)
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, docker.Close()) })
+	return docker
+}
+
+// interNodePublishers returns the names of the running containers that publish the inter-node port.
+func interNodePublishers(ctx context.Context, docker *engine.Client) ([]string, error) {
+	containers, err := docker.Running(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for _, c := range containers {
+		for _, port := range c.Ports {
+			if port.PublicPort == topology.DistributionPort {
+				names = append(names, c.Names[0])
+			}
+		}
+	}
+	return names, nil
 }
 
 // replicatedQueue is the name of a quorum queue that has a replica on every host.

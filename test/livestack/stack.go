@@ -167,13 +167,28 @@ func (s *Stack) AfterReconcileStarts(after time.Duration) <-chan time.Time {
 	name := (&topology.Cluster{Stack: s.Cluster}).ReconcileJobName()
 	before, err := s.Docker.Inspect(s.t.Context(), name)
 	require.NoError(s.t, err)
+	return s.triggerAfter(after, func(ctx context.Context) bool {
+		current, err := s.Docker.Inspect(ctx, name)
+		return err == nil && current.ID != before.ID && current.State.Running
+	})
+}
+
+// UpAndKillWhen is like [Stack.UpAndKill], but kills the deployment as soon as condition returns true.
+func (s *Stack) UpAndKillWhen(condition func(context.Context) bool) (killed bool) {
+	s.t.Helper()
+	return s.upAndKillOn(s.triggerAfter(0, condition))
+}
+
+// triggerAfter returns a channel that is closed once condition has returned true and the given delay has
+// passed. It polls condition until then, or until the test ends.
+func (s *Stack) triggerAfter(delay time.Duration, condition func(context.Context) bool) <-chan time.Time {
+	ctx := s.t.Context()
 	trigger := make(chan time.Time)
 	go func() {
 		const interval = 100 * time.Millisecond
-		for wait.Sleep(s.t.Context(), interval) == nil {
-			current, err := s.Docker.Inspect(s.t.Context(), name)
-			if err == nil && current.ID != before.ID && current.State.Running {
-				_ = wait.Sleep(s.t.Context(), after) // Sleep fails only when the test ends.
+		for wait.Sleep(ctx, interval) == nil {
+			if condition(ctx) {
+				_ = wait.Sleep(ctx, delay) // Sleep fails only when the test ends.
 				close(trigger)
 				return
 			}

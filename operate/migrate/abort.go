@@ -21,24 +21,37 @@ import (
 // applications from the old cluster are using the stack. It returns a description of everything that
 // remains in the stack.
 func (m *Migration) Abort(ctx context.Context) (leftovers []string, err error) {
+	m.examined = map[definitions.ID]int{}
 	if err := m.checkAbort(ctx); err != nil {
 		return nil, err
 	}
-	if err := m.updateRecord(ctx, func(r *record) { r.Aborting = true }); err != nil {
+	err = m.updateRecord(ctx, func(r *record) {
+		r.Aborting = true
+		r.Finishing = false
+	})
+	if err != nil {
 		return nil, err
 	}
 	if err := m.grantAccess(ctx); err != nil {
 		return nil, err
 	}
-	snap, err := m.drain(ctx)
-	if err != nil {
-		return nil, err
+	if err := m.drain(ctx); err != nil {
+		return nil, fmt.Errorf("the abort is not complete, and the existing links keep running:\n%w", err)
 	}
 	unrouted, err := m.removeLinks(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := refuse("the links were removed, but the abort is not complete", unrouted...); err != nil {
+	// Removing many links takes minutes, and messages that arrive during that time stay in the stack.
+	snap, err := m.observe(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("checking that the stack's queues are still empty: %w", err)
+	}
+	obstacles := unrouted
+	if _, waitingFor := undrained(snap, planAbort(snap, m.New.Owned)); waitingFor != "" {
+		obstacles = append(obstacles, waitingFor+". Run `warren migrate abort` again")
+	}
+	if err := refuse("the links were removed, but the abort is not complete", obstacles...); err != nil {
 		return nil, err
 	}
 	leftovers, err = m.removeDefinitions(ctx, snap)
@@ -126,9 +139,6 @@ func (m *Migration) checkAbort(ctx context.Context) error {
 		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
 
-	if m.AcceptChanges {
-		return nil
-	}
 	if err := m.checkAbortChanges(ctx, snap, queues); err != nil {
 		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
@@ -167,29 +177,34 @@ func abortObstacles(snap snapshot, queues abortPlan) []string {
 	return lines
 }
 
-// checkAbortChanges returns an error if an abort would alter messages or leave some behind.
+// checkAbortChanges returns an error if an abort would alter messages of the given queues or leave some
+// behind, unless the operator has accepted that.
 func (m *Migration) checkAbortChanges(ctx context.Context, snap snapshot, queues abortPlan) error {
+	if m.AcceptChanges {
+		return nil
+	}
 	lines := describeAbortChanges(snap, queues)
-	// If an abort is already in progress, an earlier run has examined the messages, and links may be running.
-	if !snap.record.Aborting {
-		broker := messages.OnCluster(m.Stack)
-		defer broker.Close()
-		for _, from := range queues.linkable {
-			if from.Messages == 0 {
-				continue
-			}
-			change, err := m.examineMessages(ctx, broker, from, snap.old.series.DefaultMaxMessageSize())
-			if ctx.Err() != nil {
-				return context.Cause(ctx)
-			}
-			if err != nil {
-				change = "could not be checked for AMQP 1.0 and MQTT messages, which would lose properties: " +
-					err.Error()
-			}
-			if change != "" {
-				lines = append(lines, from.id().String()+" "+change)
-			}
+	broker := messages.OnCluster(m.Stack)
+	defer broker.Close()
+	// The messages of an expiring queue are moved too, once they have been dead-lettered.
+	for _, from := range slices.Concat(queues.expiring, queues.linkable) {
+		// A queue that is linked back was examined before it was linked.
+		if from.Messages == 0 || snap.links[from.id()].back || m.examined[from.id()] == from.Messages {
+			continue
 		}
+		change, err := m.examineMessages(ctx, broker, from, snap.old.series.DefaultMaxMessageSize())
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		// A delay queue can have expired since the snapshot was taken.
+		if err != nil && !errors.Is(err, messages.ErrNoQueue) {
+			change = "could not be checked for AMQP 1.0 and MQTT messages, which would lose properties: " +
+				err.Error()
+		}
+		if change != "" {
+			lines = append(lines, from.id().String()+" "+change)
+		}
+		m.examined[from.id()] = from.Messages
 	}
 	return refuse("the abort cannot preserve everything. To proceed anyway, use --accept-changes", lines...)
 }
@@ -252,21 +267,19 @@ func (m *Migration) examineMessages(
 }
 
 // drain moves the messages of the stack's queues back to the old cluster. It links the queues, and waits
-// until they have been empty for quietPeriod. It returns the last snapshot.
-func (m *Migration) drain(ctx context.Context) (snapshot, error) {
+// until they have been empty for quietPeriod.
+func (m *Migration) drain(ctx context.Context) error {
 	// Replacing the links of thousands of queues takes many minutes. It has its own wait, so that this time
 	// does not count as time in which no message was moved.
 	err := m.waitUntil(ctx, drainTimeout, "the stack's queues to be linked", func(snap snapshot) error {
 		return m.linkBack(ctx, snap, planAbort(snap, m.New.Owned).linkable)
 	})
 	if err != nil {
-		return snapshot{}, err
+		return err
 	}
 
-	var last snapshot
 	emptySince := time.Now()
-	err = m.waitUntil(ctx, drainTimeout, "the stack's queues to stay empty", func(snap snapshot) error {
-		last = snap
+	return m.waitUntil(ctx, drainTimeout, "the stack's queues to stay empty", func(snap snapshot) error {
 		queues := planAbort(snap, m.New.Owned)
 		if err := m.linkBack(ctx, snap, queues.linkable); err != nil {
 			return err
@@ -288,7 +301,6 @@ func (m *Migration) drain(ctx context.Context) (snapshot, error) {
 		}
 		return nil
 	})
-	return last, err
 }
 
 // undrained returns the number of messages that have not been moved back yet, and a description of one
@@ -342,7 +354,8 @@ func (m *Migration) linkBack(ctx context.Context, snap snapshot, linkable []queu
 	// Add the shovels that empty the old cluster's catch-all queues.
 	rerouting, destinations := snap.reroute(snap.old, backPrefix, m.oldURIs)
 	err := m.setLinks(ctx, append(shovels, rerouting...), m.Old,
-		routes(snap.old, backPrefix, append(linked, destinations...)))
+		routes(snap.old, backPrefix, append(linked, destinations...)),
+		func(source definitions.ID) (bool, error) { return m.checkLinkBack(ctx, snap, source) })
 	if code := rabbitmq.StatusCode(err); code == http.StatusUnauthorized || code == http.StatusForbidden {
 		return refuse("the user in --from needs all permissions in the old cluster's virtual hosts. Grant them, "+
 			"and run the same command again", err.Error())
@@ -350,10 +363,45 @@ func (m *Migration) linkBack(ctx context.Context, snap snapshot, linkable []queu
 	return err
 }
 
+// checkLinkBack is the [linkCheck] for links to the old cluster. A queue that was empty when the abort began
+// has not been checked yet, and a destination with a length limit may have filled up.
+func (m *Migration) checkLinkBack(
+	ctx context.Context, snap snapshot, source definitions.ID,
+) (allowed bool, err error) {
+	current, err := m.readRecord(ctx)
+	if err != nil {
+		return false, err
+	}
+	if !current.Aborting || current.Finishing {
+		return false, refuse("stopped linking queues", "another command has restarted or finished the migration")
+	}
+	if source.Name == catchAllName || snap.links[source].back {
+		return true, nil
+	}
+	from := snap.stack.queues[source]
+	if err := m.checkAbortChanges(ctx, snap, abortPlan{linkable: []queue{from}}); err != nil {
+		return false, err
+	}
+	to := snap.old.queues[source]
+	if !to.hasLengthLimit() {
+		return true, nil
+	}
+	from, err = recount(ctx, m.New, from)
+	if err != nil {
+		return false, err
+	}
+	to, err = recount(ctx, m.Old, to)
+	if err != nil {
+		return false, err
+	}
+	return linkBackBlocker(from, to) == "", nil
+}
+
 // shouldLinkBack reports whether a queue of the stack needs a link to the old cluster, and can safely have
 // one.
 func (s snapshot) shouldLinkBack(from queue) bool {
-	hasWork := from.Messages != 0 || s.links[from.id()].back
+	// A queue whose messages cannot be counted cannot be examined either, so it has to wait.
+	hasWork := from.Messages > 0 || s.links[from.id()].back
 	return hasWork && linkBackBlocker(from, s.old.queues[from.id()]) == ""
 }
 

@@ -215,11 +215,21 @@ func migrationShovels(all *definitions.Application) []definitions.Item {
 	})
 }
 
+// linkCheck reports whether a shovel may consume from the given source queue. RabbitMQ creates only a few
+// shovels per second, so the snapshot that a link was planned from can be minutes old when its turn comes.
+type linkCheck func(source definitions.ID) (allowed bool, err error)
+
+// sourceOf returns the queue from which a shovel consumes.
+func sourceOf(shovel definitions.Item) definitions.ID {
+	return queueID(shovel.VHost, definitions.Text(shovel.Object("value")["src-queue"]))
+}
+
 // setLinks replaces the migration's shovels with the given shovels. It first removes the obsolete shovels,
 // so that messages never move in a loop, then declares the routes in the destination, and finally adds the
-// new shovels.
+// new shovels. It calls check immediately before it adds or changes each shovel.
 func (m *Migration) setLinks(
 	ctx context.Context, shovels []definitions.Item, destination *live.State, routes []definitions.Item,
+	check linkCheck,
 ) error {
 	// Diff only removes definitions that are listed as owned, so list the existing shovels. The values matter
 	// only for users.
@@ -238,15 +248,46 @@ func (m *Migration) setLinks(
 	if err := m.stopOrphanedWorkers(ctx); err != nil {
 		return err
 	}
-	missing := definitions.Diff(definitions.New(slices.Values(routes)), destination.Actual, nil,
-		nil).ItemsToDeclare()
-	if err := destination.Declare(ctx, missing); err != nil {
+	if err := declareRoutes(ctx, destination, routes); err != nil {
 		return err
 	}
-	if err := m.New.Declare(ctx, changes.ItemsToDeclare()); err != nil {
-		return errors.New(m.redact(err.Error())) // RabbitMQ may quote a URI that contains the password.
+	for _, shovel := range changes.ItemsToDeclare() {
+		allowed, err := check(sourceOf(shovel))
+		if err != nil {
+			return err
+		}
+		if !allowed {
+			continue
+		}
+		if err := m.New.Declare(ctx, []definitions.Item{shovel}); err != nil {
+			return errors.New(m.redact(err.Error())) // RabbitMQ may quote a URI that contains the password.
+		}
 	}
 	return nil
+}
+
+// declareRoutes declares the routes that the destination does not have. The catch-all queues and their
+// bindings come first, because a shovel that already exists publishes to a link's exchange as soon as that
+// exchange has been declared, even if it has no binding yet.
+func declareRoutes(ctx context.Context, destination *live.State, routes []definitions.Item) error {
+	changes := definitions.Diff(definitions.New(slices.Values(routes)), destination.Actual, nil, nil)
+	var catchAllItems, linkItems []definitions.Item
+	for _, item := range changes.ItemsToDeclare() {
+		if isLinkExchange(item) || item.Kind == definitions.Binding && item.Text("source") != catchAllName {
+			linkItems = append(linkItems, item)
+		} else {
+			catchAllItems = append(catchAllItems, item)
+		}
+	}
+	if err := destination.Declare(ctx, catchAllItems); err != nil {
+		return err
+	}
+	return destination.Declare(ctx, linkItems)
+}
+
+// isLinkExchange reports whether a definition is the fanout exchange of a link.
+func isLinkExchange(item definitions.Item) bool {
+	return item.Kind == definitions.Exchange && item.BelongsToMigration() && item.Name != catchAllName
 }
 
 // removeShovels removes all shovels of the migration.
@@ -254,40 +295,30 @@ func (m *Migration) removeShovels(ctx context.Context) error {
 	if err := m.New.Refresh(ctx); err != nil {
 		return err
 	}
-	return m.setLinks(ctx, nil, m.New, nil)
+	return m.setLinks(ctx, nil, m.New, nil, nil)
 }
 
 // removeRoutes removes the exchanges, bindings, catch-all queues and policies of the links from one
-// cluster. The shovels must have been removed already. removeRoutes skips virtual hosts whose catch-all
-// queue contains messages, and returns the names of those virtual hosts.
+// cluster. It skips virtual hosts whose catch-all queue contains messages, and returns the names of those
+// virtual hosts.
 func removeRoutes(ctx context.Context, state *live.State) (keptVHosts []string, err error) {
 	if err := state.Refresh(ctx); err != nil {
 		return nil, err
 	}
-	for _, q := range state.Actual.OfKind(definitions.Queue) {
-		if q.Name != catchAllName {
-			continue
-		}
-		// Query the queue itself, because the statistics may be several seconds old.
-		messages, err := peek(ctx, state, q.ID, 1)
+	for _, vhost := range state.Actual.OfKind(definitions.VHost) {
+		removed, err := removeRoutesOfVHost(ctx, state, vhost.Name)
 		if err != nil {
-			return nil, fmt.Errorf("checking that %s is empty: %w", q.ID, err)
+			return nil, err
 		}
-		if len(messages) > 0 {
-			keptVHosts = append(keptVHosts, q.VHost)
-			continue
-		}
-		if err := state.Delete(ctx, live.Path("queues", q.VHost, q.Name)); err != nil {
-			return nil, fmt.Errorf("removing %s: %w", q.ID, err)
+		if !removed {
+			keptVHosts = append(keptVHosts, vhost.Name)
 		}
 	}
 	// Deleting the queues has also deleted their bindings.
 	if err := state.Refresh(ctx); err != nil {
 		return nil, err
 	}
-	kinds := []definitions.Kind{
-		definitions.Exchange, definitions.Binding, definitions.Policy, definitions.OperatorPolicy,
-	}
+	kinds := []definitions.Kind{definitions.Exchange, definitions.Policy, definitions.OperatorPolicy}
 	var ids []definitions.ID
 	for _, item := range state.Actual.Items {
 		if item.BelongsToMigration() && slices.Contains(kinds, item.Kind) &&
@@ -296,4 +327,56 @@ func removeRoutes(ctx context.Context, state *live.State) (keptVHosts []string, 
 		}
 	}
 	return keptVHosts, state.Remove(ctx, ids)
+}
+
+// removeRoutesOfVHost deletes the links' exchanges and the catch-all queue of one virtual host, unless that
+// queue contains messages. Those messages need the exchanges to reach their queues; see reroute.
+//
+// Another command can create a shovel at any moment, so the order must be safe while a shovel is running.
+// The exchanges are therefore deleted first, together with their bindings. A shovel whose exchange is missing
+// fails, and its messages stay in the source queue. An exchange without bindings would drop them.
+func removeRoutesOfVHost(ctx context.Context, state *live.State, vhost string) (removed bool, err error) {
+	unrouted, err := hasUnrouted(ctx, state, vhost)
+	if err != nil || unrouted {
+		return false, err
+	}
+	var deleted []definitions.Item
+	for _, item := range state.Actual.Items {
+		if item.VHost != vhost || !isLinkExchange(item) {
+			continue
+		}
+		if err := state.Delete(ctx, live.Path("exchanges", vhost, item.Name)); err != nil {
+			return false, fmt.Errorf("removing %s: %w", item.ID, err)
+		}
+		deleted = append(deleted, item)
+	}
+
+	// A message that was being routed while its exchange was deleted has gone to the catch-all queue.
+	unrouted, err = hasUnrouted(ctx, state, vhost)
+	if err != nil {
+		return false, err
+	}
+	if unrouted {
+		return false, state.Declare(ctx, deleted)
+	}
+	if catchAllQueue, exists := state.Actual.Find(queueID(vhost, catchAllName)); exists {
+		if err := state.Delete(ctx, live.Path("queues", vhost, catchAllName)); err != nil {
+			return false, fmt.Errorf("removing %s: %w", catchAllQueue.ID, err)
+		}
+	}
+	return true, nil
+}
+
+// hasUnrouted reports whether a virtual host has a catch-all queue that contains messages.
+func hasUnrouted(ctx context.Context, state *live.State, vhost string) (bool, error) {
+	id := queueID(vhost, catchAllName)
+	if _, exists := state.Actual.Find(id); !exists {
+		return false, nil
+	}
+	// Query the queue itself, because the statistics may be several seconds old.
+	messages, err := peek(ctx, state, id, 1)
+	if err != nil {
+		return false, fmt.Errorf("checking that %s is empty: %w", id, err)
+	}
+	return len(messages) > 0, nil
 }

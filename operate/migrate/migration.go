@@ -50,6 +50,9 @@ type Migration struct {
 
 	// declaredAt records when this process declared each queue in the stack.
 	declaredAt map[definitions.ID]time.Time
+	// examined records how many messages each of the stack's queues contained when this process examined it
+	// for an abort.
+	examined map[definitions.ID]int
 	// missingWorkers lists the shovels that had no worker in the most recent snapshot.
 	missingWorkers missingWorkers
 }
@@ -89,6 +92,17 @@ type record struct {
 	Finishing bool `json:"finishing"`
 }
 
+// errEnded stops a command that is still running after another command has ended the migration.
+var errEnded = refuse("stopped linking queues", "another command has finished or aborted the migration")
+
+// checkActive returns an error if another command has ended the migration, or has begun to end it.
+func (r record) checkActive() error {
+	if !r.exists || r.Aborting || r.Finishing {
+		return errEnded
+	}
+	return nil
+}
+
 // recordPath is the management API path of the global parameter that stores the record.
 var recordPath = live.Path("global-parameters", definitions.MigrationName)
 
@@ -102,14 +116,18 @@ func (m *Migration) readRecord(ctx context.Context) (record, error) {
 	return parameter.Value, nil
 }
 
-// updateRecord changes or creates the record. It rereads the record first, because `warren migrate start
-// --follow` may be running at the same time as another command.
+// updateRecord changes the record. It rereads the record first, because `warren migrate start --follow` may
+// be running at the same time as another command. A missing record is created only if change sets its exists
+// field, so that a slow command cannot revive a migration that has ended.
 func (m *Migration) updateRecord(ctx context.Context, change func(*record)) error {
 	current, err := m.readRecord(ctx)
 	if err != nil {
 		return err
 	}
 	change(&current)
+	if !current.exists {
+		return errEnded
+	}
 	return m.New.Declare(ctx, []definitions.Item{definitions.NewItem(definitions.GlobalParameter,
 		map[string]any{"name": definitions.MigrationName, "value": current})})
 }

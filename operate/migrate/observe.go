@@ -195,6 +195,24 @@ func (s *clusterView) readQueues(ctx context.Context, state *live.State) error {
 	return nil
 }
 
+// recount returns a queue with its latest message counts. It returns an error if they are not available.
+func recount(ctx context.Context, state *live.State, q queue) (queue, error) {
+	counts := struct {
+		Messages int   `json:"messages"`
+		Bytes    int64 `json:"message_bytes"`
+	}{Messages: unknownCount}
+	path := live.Path("queues", q.VHost, q.Name) + "?columns=messages,message_bytes"
+	if err := state.List(ctx, path, &counts); err != nil {
+		return queue{}, fmt.Errorf("counting the messages of %s: %w", q.id(), err)
+	}
+	if counts.Messages == unknownCount {
+		return queue{}, fmt.Errorf("RabbitMQ cannot count the messages of %s", q.id())
+	}
+	q.Messages = counts.Messages
+	q.Bytes = counts.Bytes
+	return q, nil
+}
+
 func (s *clusterView) readConsumers(ctx context.Context, state *live.State) error {
 	type consumer struct {
 		Queue     rabbitmq.QueueName
@@ -287,7 +305,7 @@ func (m *Migration) observeLinks(ctx context.Context) (map[definitions.ID]link, 
 			needsRestart: slices.Contains(overdue, name),
 		}
 		l.prefetch, _ = definitions.NormalizeNumber(value["src-prefetch-count"]).(int64)
-		links[queueID(shovel.VHost, definitions.Text(value["src-queue"]))] = l
+		links[sourceOf(shovel)] = l
 	}
 	return links, nil
 }

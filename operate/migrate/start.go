@@ -34,6 +34,7 @@ func (m *Migration) Start(ctx context.Context) (Plan, error) {
 	}
 
 	err = m.updateRecord(ctx, func(r *record) {
+		r.exists = true
 		r.Aborting = false
 		r.Finishing = false
 		// Discard the results of earlier samples (inspections of a queue's first messages), because the queues
@@ -51,6 +52,9 @@ func (m *Migration) Start(ctx context.Context) (Plan, error) {
 	plan.Changes = nil
 
 	err = m.waitUntil(ctx, linkTimeout, "the queues to be linked", func(snap snapshot) error {
+		if err := snap.record.checkActive(); err != nil {
+			return err
+		}
 		if err := refuseAlarms(snap.alarms()); err != nil {
 			return err
 		}
@@ -64,6 +68,9 @@ func (m *Migration) Start(ctx context.Context) (Plan, error) {
 	}
 
 	err = m.waitUntil(ctx, linkTimeout, "the links to run", func(snap snapshot) error {
+		if err := snap.record.checkActive(); err != nil {
+			return err
+		}
 		plan.Status = makeStatus(snap, m.Options)
 		return m.checkLinksRunning(ctx, snap)
 	})
@@ -195,22 +202,12 @@ func (m *Migration) reconcile(ctx context.Context, snap snapshot) error {
 		return err
 	}
 
-	broker := messages.OnCluster(m.Stack)
-	defer broker.Close()
 	var linked []queue
 	var shovels []definitions.Item
 	var report []string
 	for _, from := range snap.old.sortedQueues() {
 		s := snap.situation(from, m.Options)
 		next := decide(s)
-		if next.link && !s.linked && s.to.hasLengthLimit() {
-			// The statistics are several seconds old, so query the queue itself for its length.
-			current, err := broker.Describe(ctx, rabbitmq.QueueName{VHost: from.VHost, Name: from.Name})
-			if err != nil {
-				return err
-			}
-			next.link = current.CheckCapacity(from.Messages, from.Bytes) == nil
-		}
 		switch {
 		case s.linked && !next.link:
 			report = append(report, "unlinking "+from.id().String())
@@ -230,8 +227,43 @@ func (m *Migration) reconcile(ctx context.Context, snap snapshot) error {
 	// Add the shovels that empty the stack's catch-all queues, so that the messages in them reach their
 	// intended queues.
 	rerouting, destinations := snap.reroute(snap.stack, forwardPrefix, stackURI)
+	broker := messages.OnCluster(m.Stack)
+	defer broker.Close()
 	return m.setLinks(ctx, append(shovels, rerouting...), m.New,
-		routes(snap.stack, forwardPrefix, append(linked, destinations...)))
+		routes(snap.stack, forwardPrefix, append(linked, destinations...)),
+		func(source definitions.ID) (bool, error) { return m.checkLink(ctx, broker, snap, source) })
+}
+
+// checkLink is the [linkCheck] for links to the stack. It verifies that the migration is still active, and
+// that the messages of a queue that is not linked yet still fit into the stack's queue.
+func (m *Migration) checkLink(
+	ctx context.Context, broker *messages.Broker, snap snapshot, source definitions.ID,
+) (allowed bool, err error) {
+	current, err := m.readRecord(ctx)
+	if err != nil {
+		return false, err
+	}
+	if err := current.checkActive(); err != nil {
+		return false, err
+	}
+	s := snap.situation(snap.old.queues[source], m.Options)
+	if s.linked || !s.to.hasLengthLimit() {
+		return true, nil
+	}
+	from, err := recount(ctx, m.Old, s.from)
+	if err != nil {
+		return false, err
+	}
+	// The statistics are several seconds old, so query the stack's queue itself for its length.
+	to, err := broker.Describe(ctx, rabbitmq.QueueName{VHost: from.VHost, Name: from.Name})
+	if err != nil {
+		return false, err
+	}
+	capacityErr := to.CheckCapacity(from.Messages, from.Bytes)
+	if capacityErr != nil {
+		m.Progress.Printf("skipping a link, because the stack's %v", capacityErr)
+	}
+	return capacityErr == nil, nil
 }
 
 // Follow continues after [Migration.Start]. It declares new definitions, and links and unlinks queues as
@@ -240,8 +272,8 @@ func (m *Migration) reconcile(ctx context.Context, snap snapshot) error {
 func (m *Migration) Follow(ctx context.Context) error {
 	reported := map[definitions.ID]string{}
 	err := wait.Until(ctx, pollInterval, "the old cluster to be unused", m.poll(func(snap snapshot) error {
-		if !snap.record.exists || snap.record.Aborting || snap.record.Finishing {
-			return refuse("stopped following the migration", "another command has finished or aborted it")
+		if err := snap.record.checkActive(); err != nil {
+			return err
 		}
 		status := makeStatus(snap, m.Options)
 		if len(status.Pending()) == 0 {

@@ -4,7 +4,9 @@ package backup
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"slices"
 	"testing"
 	"time"
@@ -14,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/plan"
+	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/test/livetest"
@@ -112,6 +115,107 @@ func TestAResumedRestoreReportsAQueueThatHasExpired(t *testing.T) {
 	assert.Empty(t, report.count(surviving).Problems)
 	require.Len(t, report.count(expired).Problems, 1)
 	assert.Contains(t, report.count(expired).Problems[0], "expired or was deleted")
+}
+
+// The messages that a restore has dead-lettered are lost if their target expires while the restore is
+// interrupted, even if that target was empty in the backup.
+//
+//cluster:shared
+func TestAResumedRestoreReportsAnExpiredDeadLetterTarget(t *testing.T) {
+	c := livetest.Open(t)
+	retry := plan.QueueID{VHost: "/", Name: "expired-target-retry"}
+	work := plan.QueueID{VHost: "/", Name: "expired-target-work"}
+	livetest.DeclareQueue(t, c, retry.Name, map[string]any{"x-queue-type": cluster.Classic})
+
+	for name, count := range map[string]Count{
+		"interrupted": {Saved: 5, DeadLettered: 5, DeadLetteredTo: map[string]int{work.Name: 5}},
+		"killed":      {Saved: 5, HandledEarlier: 5},
+	} {
+		t.Run(name, func(t *testing.T) {
+			count.QueueID = retry
+			state := checkpoint{
+				VHost:      "resumed-holding",
+				HeldQueues: []heldQueue{{QueueID: retry, DeadLetterTargets: []string{work.Name}, Done: true}},
+				Report:     Report{Counts: []Count{count, {Queue: Queue{QueueID: work}}}},
+			}
+			report, err := state.releaseAll(t.Context(), c, discardCheckpoints{}, nil)
+			require.NoError(t, err)
+			require.ErrorIs(t, report.Err(), ErrUnaccounted)
+			require.Len(t, report.count(retry).Problems, 1)
+			assert.Contains(t, report.count(retry).Problems[0], `target "expired-target-work" expired`)
+		})
+	}
+}
+
+// A restore must not silently discard expired messages because their dead-letter target has expired.
+//
+//cluster:shared
+func TestARestoreNoticesAMissingDeadLetterTarget(t *testing.T) {
+	c := livetest.Open(t)
+	retry := plan.QueueID{VHost: "/", Name: "missing-target-retry"}
+	work := plan.QueueID{VHost: "/", Name: "missing-target-work"}
+	holding := rabbitmq.QueueName{VHost: "/", Name: "missing-target-holding"}
+	livetest.DeclareQueue(t, c, retry.Name, map[string]any{
+		"x-queue-type": cluster.Classic, "x-message-ttl": 1,
+		"x-dead-letter-exchange": "", "x-dead-letter-routing-key": work.Name,
+	})
+	livetest.DeclareQueue(t, c, holding.Name, map[string]any{"x-queue-type": cluster.Quorum})
+	send := func(t *testing.T, method, path string, body any) {
+		require.NoError(t, c.Send(t.Context(), c.Nodes()[0], time.Minute, method, path, body))
+	}
+	holdOneMessage := func(t *testing.T, horizon time.Time) checkpoint {
+		send(t, http.MethodPost, "exchanges/%2F/amq.default/publish", map[string]any{
+			"routing_key": holding.Name, "properties": map[string]any{}, "payload": "x", "payload_encoding": "string",
+		})
+		return checkpoint{
+			VHost: "resumed-holding", Horizon: horizon,
+			HeldQueues: []heldQueue{{QueueID: retry, Holding: holding}},
+			Report: Report{Counts: []Count{
+				{Queue: Queue{QueueID: retry}, Saved: 1, Waiting: 1}, {Queue: Queue{QueueID: work}},
+			}},
+		}
+	}
+
+	t.Run("before the cluster is complete", func(t *testing.T) {
+		state := holdOneMessage(t, time.Now().Add(-time.Hour))
+		report, err := state.releaseAll(t.Context(), c, discardCheckpoints{}, nil)
+		require.NoError(t, err)
+		assert.ErrorIs(t, report.Err(), ErrUnaccounted)
+	})
+
+	t.Run("during an interruption", func(t *testing.T) {
+		state := holdOneMessage(t, time.Now().Add(time.Hour))
+		send(t, http.MethodPut, "queues/%2F/"+work.Name, map[string]any{"durable": true})
+		_, err := state.releaseAll(t.Context(), c, interruptRelease{}, nil)
+		require.ErrorIs(t, err, context.Canceled)
+		send(t, http.MethodDelete, "queues/%2F/"+work.Name, nil)
+
+		report, err := state.releaseAll(t.Context(), c, discardCheckpoints{}, nil)
+		require.NoError(t, err)
+		assert.Zero(t, report.count(retry).Discarded)
+		require.ErrorIs(t, report.Err(), ErrUnaccounted)
+		assert.False(t, state.allReleased())
+
+		livetest.DeclareQueue(t, c, work.Name, map[string]any{"x-queue-type": cluster.Classic})
+		report, err = state.releaseAll(t.Context(), c, discardCheckpoints{}, nil)
+		require.NoError(t, err)
+		require.NoError(t, report.Err())
+		assert.Equal(t, map[string]int{work.Name: 1}, report.count(retry).DeadLetteredTo)
+	})
+}
+
+// interruptRelease is a Target that interrupts a restore just before it moves the first message.
+type interruptRelease struct{ Target }
+
+func (interruptRelease) SaveCheckpoint(encoded []byte) error {
+	var state checkpoint
+	if err := json.Unmarshal(encoded, &state); err != nil {
+		return err
+	}
+	if state.HeldQueues[0].Releasing {
+		return context.Canceled
+	}
+	return nil
 }
 
 // discardCheckpoints is a Target for a restore that is never resumed.

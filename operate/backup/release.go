@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -54,6 +55,9 @@ type heldQueue struct {
 	plan.QueueID
 	// Holding is the queue in which the messages wait.
 	Holding rabbitmq.QueueName `json:"holding"`
+	// DeadLetterTargets names the queues that the queue's expired messages could reach when the restored
+	// cluster was first complete.
+	DeadLetterTargets []string `json:"deadLetterTargets,omitempty"`
 	// Releasing is set while messages are leaving the holding queue, and Done is set once that queue is empty.
 	Releasing bool `json:"started,omitempty"`
 	Done      bool `json:"done,omitempty"`
@@ -62,6 +66,18 @@ type heldQueue struct {
 // deployBy returns the latest time at which the nodes may boot on the filled volumes for the first time. A
 // boot at that time leaves the cluster half of minRestoreTimeout to become complete before the horizon.
 func (r *checkpoint) deployBy() time.Time { return r.Horizon.Add(-minRestoreTimeout / 2) }
+
+// targetsOf returns the dead-letter targets of a held queue, except for the queues that are not part of the
+// backup, such as exclusive queues.
+func (r *checkpoint) targetsOf(h heldQueue) []plan.QueueID {
+	var targets []plan.QueueID
+	for _, count := range r.Report.Counts {
+		if count.VHost == h.VHost && slices.Contains(h.DeadLetterTargets, count.Name) {
+			targets = append(targets, count.QueueID)
+		}
+	}
+	return targets
+}
 
 // allReleased reports whether all holding queues are empty.
 func (r *checkpoint) allReleased() bool {
@@ -95,7 +111,10 @@ func (r *checkpoint) releaseAll(
 	var queues []plan.QueueID
 	for _, h := range r.HeldQueues {
 		queues = append(queues, h.QueueID)
+		queues = append(queues, r.targetsOf(h)...)
 	}
+	slices.SortFunc(queues, compareIDs)
+	queues = slices.Compact(queues)
 	var reasonByQueue map[plan.QueueID]string
 	// The order matters. The existing queues are protected first, so that none can expire after the check. The
 	// other queues are declared last, because that would hide that a queue has expired.
@@ -107,7 +126,7 @@ func (r *checkpoint) releaseAll(
 			return err
 		}
 		return keepQueuesAlive(ctx, c, r.Declarations, nil, func(ctx context.Context) (err error) {
-			reasonByQueue, err = r.releaseRemaining(ctx, broker, target, progress)
+			reasonByQueue, err = r.releaseRemaining(ctx, c, broker, target, progress)
 			return err
 		})
 	})
@@ -128,12 +147,15 @@ func (r *checkpoint) releaseAll(
 // releaseRemaining empties the holding queues that are not empty yet. For each queue whose messages have to
 // stay in the holding queue, it returns the reason.
 func (r *checkpoint) releaseRemaining(
-	ctx context.Context, broker *messages.Broker, target Target, progress progress.Func,
+	ctx context.Context, c *cluster.Cluster, broker *messages.Broker, target Target, progress progress.Func,
 ) (map[plan.QueueID]string, error) {
-	reasonByQueue := map[plan.QueueID]string{}
+	reasonByQueue, err := r.findUnreachableTargets(ctx, c)
+	if err != nil {
+		return nil, err
+	}
 	for i := range r.HeldQueues {
 		h := &r.HeldQueues[i]
-		if h.Done {
+		if h.Done || reasonByQueue[h.QueueID] != "" {
 			continue
 		}
 		reason, err := r.release(ctx, broker, h, target, progress)
@@ -142,6 +164,43 @@ func (r *checkpoint) releaseRemaining(
 				formatQueues([]plan.QueueID{h.QueueID}, 1), err)
 		}
 		reasonByQueue[h.QueueID] = reason
+	}
+	return reasonByQueue, nil
+}
+
+// findUnreachableTargets returns a reason for each held queue whose messages must keep waiting, because they
+// would no longer reach one of their dead-letter targets when they expire. The first call records the
+// targets.
+func (r *checkpoint) findUnreachableTargets(
+	ctx context.Context, c *cluster.Cluster,
+) (map[plan.QueueID]string, error) {
+	exists, err := listRestoredQueues(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	var waiting []*heldQueue
+	var ids []plan.QueueID
+	for i, h := range r.HeldQueues {
+		if exists[h.QueueID] && r.Report.count(h.QueueID).Waiting > 0 {
+			waiting = append(waiting, &r.HeldQueues[i])
+			ids = append(ids, h.QueueID)
+		}
+	}
+	reached, err := findDeadLetterTargets(ctx, c, ids)
+	if err != nil {
+		return nil, err
+	}
+	reasonByQueue := map[plan.QueueID]string{}
+	for i, h := range waiting {
+		if len(h.DeadLetterTargets) == 0 {
+			h.DeadLetterTargets = reached[i]
+		}
+		missing := slices.DeleteFunc(r.targetsOf(*h),
+			func(target plan.QueueID) bool { return slices.Contains(reached[i], target.Name) })
+		if len(missing) > 0 {
+			reasonByQueue[h.QueueID] = "they would no longer be dead-lettered to " +
+				formatQueues(missing, maxListedQueues) + ", so declare the missing queue, binding or policy"
+		}
 	}
 	return reasonByQueue, nil
 }
@@ -170,29 +229,59 @@ func (r *checkpoint) countUnrecordedMoves(ctx context.Context, broker *messages.
 	return nil
 }
 
-// checkQueuesExist adds a problem for each queue that has received messages and no longer exists. Nothing
-// keeps a queue with x-expires from expiring while a restore is interrupted.
+// checkQueuesExist adds a problem for each queue whose messages went to a queue that no longer exists: either
+// the queue itself, or one of its dead-letter targets. Nothing keeps a queue with x-expires from expiring
+// while a restore is interrupted.
 func (r *checkpoint) checkQueuesExist(ctx context.Context, c *cluster.Cluster) error {
-	const problem = "the queue expired or was deleted before the restore was complete: unless its messages " +
-		"were consumed or dead-lettered first, use --queue to restore them again"
+	exists, err := listRestoredQueues(ctx, c)
+	if err != nil {
+		return err
+	}
+	reportMissing := func(count *Count, subject string) {
+		problem := subject + " expired or was deleted before the restore was complete: unless the messages " +
+			"were consumed or dead-lettered first, use --queue to restore them again"
+		if !slices.Contains(count.Problems, problem) {
+			count.addProblem("%s", problem)
+		}
+	}
+	for i := range r.Report.Counts {
+		count := &r.Report.Counts[i]
+		if count.Restored+count.HandledEarlier > 0 && !exists[count.QueueID] {
+			reportMissing(count, "the queue")
+		}
+	}
+	for _, h := range r.HeldQueues {
+		count := r.Report.count(h.QueueID)
+		targets := slices.Collect(maps.Keys(count.DeadLetteredTo))
+		// No record shows which targets the other messages have reached since they left the holding queue.
+		if count.Restored+count.HandledEarlier > 0 {
+			for _, target := range r.targetsOf(h) {
+				targets = append(targets, target.Name)
+			}
+		}
+		slices.Sort(targets)
+		for _, name := range targets {
+			if !exists[plan.QueueID{VHost: h.VHost, Name: name}] {
+				reportMissing(count, fmt.Sprintf("its dead-letter target %q", name))
+			}
+		}
+	}
+	return nil
+}
+
+// listRestoredQueues returns the set of queues that exist in the restored cluster.
+func listRestoredQueues(ctx context.Context, c *cluster.Cluster) (map[plan.QueueID]bool, error) {
 	queues, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([]rabbitmq.Queue, error) {
 		return c.RabbitMQ().Queues(ctx, node.NodeName)
 	})
 	if err != nil {
-		return fmt.Errorf("listing the restored queues: %w", err)
+		return nil, fmt.Errorf("listing the restored queues: %w", err)
 	}
 	exists := map[plan.QueueID]bool{}
 	for _, q := range queues {
 		exists[plan.QueueID{VHost: q.VHost, Name: q.Name}] = true
 	}
-	for i := range r.Report.Counts {
-		count := &r.Report.Counts[i]
-		if count.Restored+count.HandledEarlier > 0 && !exists[count.QueueID] &&
-			!slices.Contains(count.Problems, problem) {
-			count.addProblem(problem)
-		}
-	}
-	return nil
+	return exists, nil
 }
 
 // release empties one holding queue. If some messages have to stay in it, release returns the reason.
@@ -225,6 +314,11 @@ func (r *checkpoint) release(
 	progress.Printf("Putting back %s of %q.", english.Plural(waiting, "message"), h.Name)
 	result, err := transferSaved(ctx, broker, h.Holding, broker, queue, progress)
 	count.addTransfer(result)
+	// After the horizon, a dead-letter target can have expired before it was recorded.
+	if r.CompletedAt.After(r.Horizon) && queue.DeadLetterExchange != nil && result.Discarded > 0 {
+		count.addProblem("its expired messages reached no dead-letter target, and queues were protected from "+
+			"expiring only until %s: use --queue to restore them again", r.Horizon.UTC().Format(time.RFC3339))
+	}
 	if err != nil {
 		return "", err
 	}

@@ -109,8 +109,8 @@ func (a *Archive) RestoreStack(ctx context.Context, target Target, o RestoreOpti
 	// Step 4: print the report. This comes before Finish, which deletes the only stored copy of the counts.
 	reportErr := o.Printer.PrintReport(report)
 	if !state.allReleased() {
-		return fmt.Errorf("%w\nThe cluster is running. Make room for the waiting messages, and run "+
-			"`warren restore` again", reportErr)
+		return fmt.Errorf("%w\nThe cluster is running. The report explains why messages are still waiting. "+
+			"Fix the cause, and run `warren restore` again", reportErr)
 	}
 	if err := target.Finish(); err != nil {
 		return err

@@ -205,18 +205,11 @@ func checkDeadLetterTargets(
 	sources = slices.DeleteFunc(slices.Clone(sources), func(q sourceQueue) bool {
 		return len(q.deadLetterTargets) == 0
 	})
-	if len(sources) == 0 {
-		return nil
-	}
 	var ids []plan.QueueID
 	for _, q := range sources {
 		ids = append(ids, q.QueueID)
 	}
-	reached, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([][]string, error) {
-		var reached [][]string
-		err := c.Call(ctx, node, erlang.Replicas("dead_letter_targets", ids), &reached)
-		return reached, err
-	})
+	reached, err := findDeadLetterTargets(ctx, c, ids)
 	if err != nil {
 		return err
 	}
@@ -229,6 +222,19 @@ func checkDeadLetterTargets(
 		problems = append(problems, q.checkTargets(target.DeadLetterExchange, reached[i]))
 	}
 	return errors.Join(problems...)
+}
+
+// findDeadLetterTargets returns, for each of the given queues of a running cluster, the names of the queues
+// that its dead-lettered messages can reach.
+func findDeadLetterTargets(ctx context.Context, c *cluster.Cluster, ids []plan.QueueID) ([][]string, error) {
+	if len(ids) == 0 {
+		return nil, nil
+	}
+	return cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([][]string, error) {
+		var reached [][]string
+		err := c.Call(ctx, node, erlang.Replicas("dead_letter_targets", ids), &reached)
+		return reached, err
+	})
 }
 
 // checkTargets returns an error if one of the queue's saved dead-letter targets is no longer reachable.

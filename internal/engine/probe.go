@@ -135,7 +135,7 @@ func UnreachablePorts(
 		return nil
 	})
 	defer func() {
-		err = errors.Join(err, parallel.Each(probes, func(p *portProbe) error { return p.close(ctx) }))
+		err = errors.Join(err, parallel.Each(probes, (*portProbe).close))
 	}()
 
 	started := slices.DeleteFunc(slices.Clone(probes), func(p *portProbe) bool { return p.listenErr != nil })
@@ -158,14 +158,26 @@ type portProbe struct {
 
 	// containerID is the ID of the probe's container. It is empty if the container has not started.
 	containerID string
+	// release removes the container.
+	release func() error
 	// listenErr is the error with which the container failed to start or to listen.
 	listenErr error
 	// unreachable lists the ports of other hosts that this host cannot reach.
 	unreachable []UnreachablePort
 }
 
-// awaitScript waits until the ports in its arguments accept connections inside the container.
-const awaitScript = `for port; do until (: <"/dev/tcp/127.0.0.1/$port") 2>/dev/null; do sleep 0.1; done; done`
+// listenScript starts the Erlang script in its first argument, and waits until the ports in its other
+// arguments accept connections inside the container. It fails with Erlang's output if Erlang exits.
+const listenScript = `
+script=$1
+shift
+erl -noinput -eval "$script" -extra "$@" >/tmp/listen.log 2>&1 &
+for port; do
+	until (: <"/dev/tcp/127.0.0.1/$port") 2>/dev/null; do
+		kill -0 $! 2>/dev/null || { cat /tmp/listen.log; exit 1; }
+		sleep 0.1
+	done
+done`
 
 // dialScript connects to all the address:port pairs in its arguments concurrently, and prints the pairs
 // that do not accept the connection.
@@ -181,24 +193,26 @@ func (p *portProbe) listen(ctx context.Context, image string) error {
 	if err != nil {
 		return err
 	}
-	config := &container.Config{
-		Image: image, ExposedPorts: network.PortSet{},
-		Entrypoint: []string{"erl", "-noinput", "-eval", erlang.ListenScript, "-extra"},
-	}
+	config := &container.Config{Image: image, ExposedPorts: network.PortSet{}}
 	hostConfig := &container.HostConfig{PortBindings: network.PortMap{}}
+	var ports []string
 	if !p.Listening {
 		for _, number := range p.Ports {
 			port := network.MustParsePort(strconv.Itoa(number))
 			config.ExposedPorts[port] = struct{}{}
 			hostConfig.PortBindings[port] = []network.PortBinding{{HostIP: ip, HostPort: port.Port()}}
-			config.Cmd = append(config.Cmd, port.Port())
+			ports = append(ports, port.Port())
 		}
 	}
-	p.containerID, err = p.RunDetached(ctx, config, hostConfig)
+	// The container is tethered, because it would otherwise keep the ports if this process is killed.
+	p.containerID, p.release, err = p.RunTethered(ctx, config, hostConfig)
 	if err != nil {
 		return err
 	}
-	_, err = p.runScript(ctx, awaitScript, config.Cmd)
+	if p.Listening {
+		return nil
+	}
+	_, err = p.runScript(ctx, listenScript, append([]string{erlang.ListenScript}, ports...))
 	return err
 }
 
@@ -235,9 +249,9 @@ func (p *portProbe) runScript(ctx context.Context, script string, args []string)
 }
 
 // close removes the probe's container, if it was created.
-func (p *portProbe) close(ctx context.Context) error {
+func (p *portProbe) close() error {
 	if p.containerID == "" {
 		return nil
 	}
-	return p.Discard(ctx, p.containerID)
+	return p.release()
 }

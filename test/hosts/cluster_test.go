@@ -33,9 +33,8 @@ const (
 	// detectionTimeout is how long the other hosts may take to detect the loss of a host, even on a busy
 	// machine.
 	detectionTimeout = 2 * time.Minute
-	// portCheckExpiry is how long the container of an interrupted port check may keep its ports. It exits two
-	// minutes after its Erlang VM has booted.
-	portCheckExpiry = 3 * time.Minute
+	// portReleaseTimeout is how long the engine may take to stop the container of a killed port check.
+	portReleaseTimeout = 15 * time.Second
 )
 
 // newLab starts a lab, which is a set of simulated hosts on this machine, and loads the images that a stack
@@ -69,8 +68,7 @@ func leftovers(t *testing.T, hosts []topology.Host, stack string) []string {
 	filter := engine.OfStack(stack)
 	var names []string
 	for _, h := range hosts {
-		docker, err := engine.Connect(h)
-		require.NoError(t, err)
+		docker := connectToHost(t, h)
 		containers, err := docker.Containers(t.Context(), filter)
 		require.NoError(t, err)
 		volumes, err := docker.Volumes(t.Context(), filter)
@@ -86,7 +84,6 @@ func leftovers(t *testing.T, hosts []topology.Host, stack string) []string {
 		for _, n := range networks {
 			names = append(names, h.Name+"/"+n.Name)
 		}
-		require.NoError(t, docker.Close())
 	}
 	return names
 }
@@ -246,7 +243,7 @@ func TestAHostIsReplacedAfterKilledDeployments(t *testing.T) {
 		names, err := interNodePublishers(ctx, newHost)
 		return err == nil && len(names) > 0
 	}))
-	require.NoError(t, wait.Within(t.Context(), portCheckExpiry, time.Second, "the port check to exit",
+	require.NoError(t, wait.Within(t.Context(), portReleaseTimeout, time.Second, "the port check to exit",
 		func(ctx context.Context) error {
 			names, err := interNodePublishers(ctx, newHost)
 			if err != nil {

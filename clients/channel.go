@@ -87,7 +87,7 @@ func (o *channelOpener) connect(
 			return ch, nil
 		}
 		o.state.set(Disconnected, conn.Endpoint.String(), err)
-		// If the OAuth token has expired, retry at once on a new connection.
+		// If a new login may help, retry at once on a new connection.
 		if o.connector.relogin(conn, err) {
 			continue
 		}

@@ -2,6 +2,7 @@ package clients
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -33,7 +34,7 @@ type connector struct {
 	refusalErr      error             // the latest refusal; nil once a login has succeeded
 	lastErr         error             // the error from the latest attempt, or nil
 	futileHedges    int               // consecutive attempts in which a parallel dial (a hedge) did not help
-	lastRelogin     time.Time         // when a connection was last closed to renew credentials
+	lastRelogin     time.Time         // when a connection was last closed by relogin
 	credentialsCall *credentialsCall  // the call in progress, or nil
 	nodes           map[string]string // the node that each endpoint most recently led to
 	background      sync.WaitGroup    // goroutines that are dialing or closing
@@ -348,8 +349,8 @@ func (c *connector) recordHedgeLocked(hedged, hedgeWon bool, err error) {
 	}
 }
 
-// reloginInterval is the minimum time between two reconnects that are caused by expired credentials. It
-// limits the load from an application that keeps returning an expired token.
+// reloginInterval is the minimum time between two reconnects that are caused by refused operations. It
+// limits the load from an application that is missing a permission, or keeps returning an expired token.
 const reloginInterval = time.Minute
 
 // credentialsTimeout is the timeout for the application's credentials function, which may need to query a
@@ -402,12 +403,18 @@ func (c *connector) fetchCredentials(call *credentialsCall) {
 	close(call.done)
 }
 
-// relogin closes the connection if refusalErr shows that its OAuth token has expired and the application may
-// be able to supply a new token. RabbitMQ up to 4.2.5 keeps such a connection open but refuses every
-// operation on it. relogin reports whether the caller should retry the refused operation on a new
-// connection.
+// relogin closes the connection if refusalErr shows that a new login may help. It reports whether the caller
+// should retry the refused operation on a new connection. In two cases, RabbitMQ keeps a connection open but
+// refuses every operation on it:
+//
+//   - Up to RabbitMQ 4.2.5, the connection's OAuth token has expired. The application may be able to supply a
+//     new token.
+//   - The node's metadata store has stopped, for example after a disk error. Another node can still work.
+//     This looks exactly like a missing permission, so a connection that has other users is not closed.
 func (c *connector) relogin(conn *transport.Conn, refusalErr error) bool {
-	if c.cfg.credentials == nil || !isTokenExpired(refusalErr) {
+	canRenewToken := c.cfg.credentials != nil && isTokenExpired(refusalErr)
+	canChangeNode := c.dedicated && len(c.endpoints) > 1 && errors.Is(channelError(refusalErr), ErrAccessRefused)
+	if !canRenewToken && !canChangeNode {
 		return false
 	}
 	c.mu.Lock()

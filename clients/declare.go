@@ -241,8 +241,7 @@ func retryCall[T any](
 			if err == nil {
 				return value, nil
 			}
-			// If the connection's OAuth token has expired, relogin closes the connection so that the retry logs in
-			// again.
+			// If a new login may help, relogin closes the connection so that the retry logs in again.
 			if ctx.Err() == nil && c.relogin(conn, err) {
 				lastErr = err
 				continue

@@ -73,9 +73,8 @@ var (
 	ErrExchangeNotFound = errors.New("exchange not found")
 )
 
-// errOldCredentials is added to an access error if logging in again with new credentials may resolve that
-// error.
-var errOldCredentials = errors.New("the credentials may have expired")
+// errRelogin marks a refusal after which the client logs in again; see connector.relogin.
+var errRelogin = errors.New("logging in again after a refusal")
 
 // PublishError describes a message that was not confirmed.
 type PublishError struct {

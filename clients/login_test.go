@@ -232,3 +232,26 @@ func TestTimeoutIncludesTheRefusedLogin(t *testing.T) {
 		}
 	})
 }
+
+// A node whose metadata store has stopped keeps its connections open, but refuses every operation on them.
+func TestAProducerLeavesANodeThatRefusesAccess(t *testing.T) {
+	refuse := func(c *fakeChannel, _ uint64, _ published) { c.closeChannel(403, forbiddenReply) }
+
+	t.Run("another node works", func(t *testing.T) {
+		broken := startFakeBroker(t, refuse)
+		healthy := startFakeBroker(t, ackAll)
+		p := newTestProducer(t, []string{broken.uri(), healthy.uri()})
+		require.NoError(t, p.Publish(testContext(t, time.Minute), Message{}))
+		require.Len(t, healthy.received(), 1)
+	})
+
+	t.Run("the permission is really missing", func(t *testing.T) {
+		first := startFakeBroker(t, refuse)
+		second := startFakeBroker(t, refuse)
+		p := newTestProducer(t, []string{first.uri(), second.uri()})
+		for range 5 {
+			require.ErrorIs(t, p.Publish(testContext(t, time.Minute), Message{}), ErrChannelException)
+		}
+		require.Equal(t, 2, first.connections()+second.connections(), "the producer must not keep reconnecting")
+	})
+}

@@ -191,10 +191,9 @@ func (p *Producer) markSenderStopped(s *session) {
 // reports whether the session received any confirm.
 func (p *Producer) requeue(s *session) (gotConfirm bool) {
 	cause := s.Cause()
-	// If the session ended because its OAuth token expired, relogin closes the connection, so that the next
-	// session logs in with a new token.
+	// If a new login may help, relogin closes the connection, and the messages are sent again.
 	if p.opener.connector.relogin(s.Conn, cause) {
-		cause = fmt.Errorf("%w: %w", errOldCredentials, cause)
+		cause = fmt.Errorf("%w: %w", errRelogin, cause)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

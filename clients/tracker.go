@@ -261,21 +261,21 @@ func (t *confirmTracker) expire(now time.Time) {
 // If the broker closed the channel because of a message, all messages in flight become suspects and are
 // then sent one at a time. A message that was the only one in flight is the cause, and fails with
 // ErrChannelException. There are two special cases. If a whole shared connection was closed, another user
-// may have been the cause, so the message fails only if it was already a suspect. If the credentials may
-// have expired, no message fails.
+// may have been the cause, so the message fails only if it was already a suspect. If a new login may
+// help, no message fails.
 func (t *confirmTracker) requeue(cause error) {
 	t.open = false
 	messageAtFault := isCausedByMessage(cause)
 	alone := t.sent.length+t.lost == 1
 	t.moving = t.moving && t.sent.length+t.lost == 0
 	causedByUs := !t.shared || isChannelException(cause)
-	tokenExpired := errors.Is(cause, errOldCredentials)
+	logsInAgain := errors.Is(cause, errRelogin)
 	for m := range t.sent.all() {
 		t.sent.remove(m)
 	}
 	for m := range t.window.all() {
 		if m.phase == phaseSent {
-			if messageAtFault && alone && !tokenExpired && (causedByUs || m.suspect) {
+			if messageAtFault && alone && !logsInAgain && (causedByUs || m.suspect) {
 				t.settle(m, ErrChannelException, cause)
 				continue
 			}

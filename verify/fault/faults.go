@@ -54,8 +54,10 @@ func expectOnHosts(failoverLimit, virtualAddressLimit time.Duration) checker.Exp
 // and then any other alerts that may also fire. And adds another required alert, and Allowing adds alerts
 // that may fire. Soon, AfterRestart and the similar constants are deadlines.
 var (
-	nodeDown    = checker.MustFire("NodeDown", checker.AfterRestart)
-	partitioned = checker.MustFire("NodesSeparated", checker.Soon, "ServerDown")
+	nodeDown = checker.MustFire("NodeDown", checker.AfterRestart)
+	// ServerDown and ReplicasOffline fire if a partition lasts for more than two minutes. It can last that long
+	// with --duration, and on a slow machine.
+	partitioned = checker.MustFire("NodesSeparated", checker.Soon, "ServerDown", "ReplicasOffline")
 	// A link that flaps or loses packets may be detected as a partition.
 	mayLookPartitioned = checker.MayFire("NodesSeparated")
 	// A node that gets too little CPU time may appear dead to its peers.

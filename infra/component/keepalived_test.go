@@ -15,8 +15,7 @@ import (
 	"warren/topology"
 )
 
-// keepalived runs two checks to decide which host holds the virtual address. The check "answers" passes if
-// HAProxy responds at all. The check "takes-clients" passes only if HAProxy also has an available node.
+// A host may hold the virtual address only if its HAProxy responds and has an available node.
 func TestKeepalivedCheckScript(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	require.NoError(t, err)
@@ -29,16 +28,12 @@ func TestKeepalivedCheckScript(t *testing.T) {
 	}))
 	serverURL, err := url.Parse(server.URL)
 	require.NoError(t, err)
-	passes := func(check string) bool {
-		return exec.CommandContext(t.Context(), bash, script, serverURL.Hostname(), serverURL.Port(),
-			check).Run() == nil
+	passes := func() bool {
+		return exec.CommandContext(t.Context(), bash, script, serverURL.Hostname(), serverURL.Port()).Run() == nil
 	}
-	assert.True(t, passes("answers"))
-	assert.True(t, passes("takes-clients"))
+	assert.True(t, passes())
 	status = http.StatusNotFound
-	assert.True(t, passes("answers"))
-	assert.False(t, passes("takes-clients"), "HAProxy has no available node")
+	assert.False(t, passes(), "HAProxy has no available node")
 	server.Close()
-	assert.False(t, passes("answers"))
-	assert.False(t, passes("takes-clients"))
+	assert.False(t, passes(), "HAProxy does not respond")
 }

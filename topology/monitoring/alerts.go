@@ -303,8 +303,8 @@ func balancerRules(s Stack) []Rule {
 			For:      twoAgentPolls,
 			Severity: Critical,
 			Summary:  "No load balancer is responding at the virtual address.",
-			Description: "Clients that use only this address cannot connect. Either no host has taken over the " +
-				"address, or the load balancer on that host is not running.",
+			Description: "Clients that use only this address cannot connect. A host takes over the address only " +
+				"if keepalived is running there, and its load balancer has a node that serves clients.",
 			Fix: []string{s.doctorCommand(), "docker ps -a --filter label=" +
 				topology.RoleLabel(topology.RoleVirtualAddress) + "  # on each host with a load balancer"},
 		},

@@ -9,7 +9,7 @@ import (
 
 const (
 	// KeepalivedCheckPath is the path of the script with which keepalived checks HAProxy. The script's
-	// arguments are an address, a port and the name of the check ("answers" or "takes-clients").
+	// arguments are an address and a port.
 	KeepalivedCheckPath = topology.UploadPath + "/check-haproxy"
 	// KeepalivedInterface is a placeholder for the network interface that has the host's address. The name of
 	// that interface can only be determined on the host.

@@ -50,6 +50,10 @@ func expectOnHosts(failoverLimit, virtualAddressLimit time.Duration) checker.Exp
 	}}
 }
 
+// isolationHold is how long a host or zone stays isolated. It is longer than the limit for the virtual
+// address, so that a scenario fails if the isolated host keeps that address.
+const isolationHold = 40 * time.Second
+
 // These alert expectations are shared by several faults. MustFire takes the required alert, its deadline,
 // and then any other alerts that may also fire. And adds another required alert, and Allowing adds alerts
 // that may fire. Soon, AfterRestart and the similar constants are deadlines.
@@ -63,7 +67,7 @@ var (
 	// A node that gets too little CPU time may appear dead to its peers.
 	mayLookDead = checker.MayFire("NodeDown", "NodesSeparated", "ServerDown")
 
-	noMajority = checker.MustFire("NoMajority", checker.Soon, "NodeDown", "QueueDown").
+	noMajority = checker.MustFire("NoMajority", checker.Soon, "NodeDown", "QueueDown", "VirtualAddressDown").
 			And("NoServers", checker.Soon)
 	allNodesDown = noMajority.Allowing("QueueWithoutLeader")
 	majorityDown = noMajority.Allowing("NothingConfirmed", "ServerDown").
@@ -420,7 +424,7 @@ var overloadFaults = []Fault{
 		Name:         "everyone-starved",
 		Description:  "The container of each node is limited to a tenth of one CPU.",
 		Hold:         20 * time.Second,
-		Alerts:       mayLookDead.Allowing("NoServers", "NoMajority", "NothingConfirmed"),
+		Alerts:       mayLookDead.Allowing("NoServers", "NoMajority", "NothingConfirmed", "VirtualAddressDown"),
 		StaysHealthy: true,
 		Inject:       on(allNodes, throttle),
 	},
@@ -691,7 +695,7 @@ var hostFaults = []Fault{
 		Name: "host-isolated",
 		Description: "The leader's host, including its load balancer, is partitioned from all other hosts. " +
 			"Clients can still reach every host.",
-		Hold:     15 * time.Second,
+		Hold:     isolationHold,
 		Expect:   expectOnHosts(15*time.Second, 30*time.Second),
 		Alerts:   hostDown,
 		Requires: needsOutsideMachine,
@@ -700,7 +704,7 @@ var hostFaults = []Fault{
 	{
 		Name:        "zone-isolated",
 		Description: "All hosts in the leader's zone are partitioned from the hosts in the other zones.",
-		Hold:        15 * time.Second,
+		Hold:        isolationHold,
 		Expect:      expectOnHosts(15*time.Second, 30*time.Second),
 		Alerts:      hostDown,
 		Requires:    needsZones,

@@ -235,7 +235,8 @@ func (c *problemCounts) add(info rabbitmq.Queue, nodes int) {
 
 // summarizeQueues lists the queues and counts their problems. If one node reports unavailable queues, the
 // other nodes are queried too, and the result with the fewest unavailable queues is used. This is because a
-// partitioned node reports the replicas on all other nodes as offline.
+// partitioned node reports the replicas on all other nodes as offline. In a partial partition, no node may be
+// able to reach all leaders, so a queue also counts as available if an earlier node has seen its leader.
 func (e Exporter) summarizeQueues(ctx context.Context, listTimeout time.Duration) queueSummary {
 	probes, responsive := e.probe(ctx)
 	var best queueSummary
@@ -244,6 +245,7 @@ func (e Exporter) summarizeQueues(ctx context.Context, listTimeout time.Duration
 			!probes[node].QueuesStopped()
 	}
 
+	withLeader := map[rabbitmq.QueueName]rabbitmq.Queue{}
 	for _, node := range responsive {
 		start := time.Now()
 		listCtx, cancel := context.WithTimeout(ctx, listTimeout)
@@ -261,6 +263,12 @@ func (e Exporter) summarizeQueues(ctx context.Context, listTimeout time.Duration
 			if q.Type == topology.QuorumQueue {
 				q.Online = onlineReplicas(q, probes)
 				leaderCounts[q.Leader]++
+			}
+			name := rabbitmq.QueueName{VHost: q.VHost, Name: q.Name}
+			if listedGroup(q).HasLeader() {
+				withLeader[name] = q
+			} else if earlier, seen := withLeader[name]; seen {
+				q = earlier
 			}
 			problems.add(q, len(e.Nodes))
 		}

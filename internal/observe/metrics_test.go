@@ -203,6 +203,23 @@ func TestListingWithFewestProblemsIsUsed(t *testing.T) {
 	assert.InDelta(t, 1, pollGauges(t, cluster)["warren_queues_without_leader"], 0)
 }
 
+// In a partial partition, every queue can have a leader although no single node can reach all the leaders.
+func TestALeaderThatAnyNodeSeesIsCounted(t *testing.T) {
+	listing := func(online ...string) []rabbitmq.Queue {
+		first := listedQuorumQueue(r1, online...)
+		first.Name = "first"
+		second := listedQuorumQueue(r3, online...)
+		second.Name = "second"
+		return []rabbitmq.Queue{first, second}
+	}
+	cluster := &fakeExporterCluster{
+		queues: map[string][]rabbitmq.Queue{r1: listing(r1, r2), r3: listing(r2, r3)},
+	}
+	assert.Zero(t, pollGauges(t, cluster)["warren_queues_without_leader"])
+	cluster.queues[r3] = listing(r3)
+	assert.InDelta(t, 1, pollGauges(t, cluster)["warren_queues_without_leader"], 0)
+}
+
 // A replica can stop while its node keeps running, for example after a temporary disk failure. RabbitMQ
 // still lists it as online.
 func TestStoppedReplicaOnRunningNodeIsOffline(t *testing.T) {

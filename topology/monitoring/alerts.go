@@ -39,8 +39,10 @@ func nodeRules(s Stack) []Rule {
 			Description: "Without a majority of its nodes, the cluster cannot confirm messages and quorum queues " +
 				"cannot deliver them. Confirmed messages are stored on the nodes' disks, and become available again " +
 				"when the nodes return.",
-			Fix:      []string{s.doctorCommand()},
-			Inhibits: []string{"NodeDown", "NothingConfirmed", "NoServers", "QueueWithoutLeader", "QueueDown"},
+			Fix: []string{s.doctorCommand()},
+			Inhibits: []string{
+				"NodeDown", "NothingConfirmed", "NoServers", "QueueWithoutLeader", "QueueDown", "VirtualAddressDown",
+			},
 		},
 		{
 			// Compare the number of a node's connections to its peers (state 3 means "up") with the number of other

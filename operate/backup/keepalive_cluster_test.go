@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/operate/messages"
 	"warren/test/livetest"
 )
 
@@ -183,6 +185,54 @@ func TestARestoreNoticesAMissingDeadLetterTarget(t *testing.T) {
 		assert.ErrorIs(t, report.Err(), ErrUnaccounted)
 	})
 
+	t.Run("before the targets are recorded", func(t *testing.T) {
+		state := holdOneMessage(t, time.Now().Add(time.Hour))
+		_, err := state.releaseAll(t.Context(), c, rejectCheckpoints{}, nil)
+		require.ErrorIs(t, err, context.Canceled)
+		state.Horizon = time.Now() // The horizon passes during the interruption.
+
+		report, err := state.releaseAll(t.Context(), c, discardCheckpoints{}, nil)
+		require.NoError(t, err)
+		assert.ErrorIs(t, report.Err(), ErrUnaccounted)
+	})
+
+	// declareDoomedTarget declares the target, and returns a progress function that deletes it just before the
+	// restore moves the first message.
+	declareDoomedTarget := func(t *testing.T) func(string) {
+		send(t, http.MethodPut, "queues/%2F/"+work.Name, map[string]any{"durable": true})
+		return func(line string) {
+			if strings.HasPrefix(line, "Putting back 1 message of") ||
+				strings.HasPrefix(line, "Restoring 1 message of") {
+				send(t, http.MethodDelete, "queues/%2F/"+work.Name, nil)
+			}
+		}
+	}
+
+	t.Run("during the first run", func(t *testing.T) {
+		state := holdOneMessage(t, time.Now().Add(time.Hour))
+		report, err := state.releaseAll(t.Context(), c, discardCheckpoints{}, declareDoomedTarget(t))
+		require.NoError(t, err)
+		require.ErrorIs(t, report.Err(), ErrUnaccounted)
+		assert.Contains(t, report.count(retry).Problems[0], `target "missing-target-work" expired`)
+	})
+
+	t.Run("during the restore of a single queue", func(t *testing.T) {
+		// The empty queue in the cluster stands in for the saved queue too, so no message is moved.
+		saved := messages.OnCluster(c)
+		defer saved.Close()
+		live := messages.OnCluster(c)
+		defer live.Close()
+		source := sourceQueue{
+			replica: replica{Queue: Queue{QueueID: retry}, Expiring: true}, broker: saved,
+			deadLetterExchange: new(""), deadLetterTargets: []string{work.Name},
+		}
+		source.Messages = 1
+		report := Report{Counts: []Count{{Queue: source.Queue}}}
+		err := restoreSources(t.Context(), c, live, []sourceQueue{source}, &report, declareDoomedTarget(t))
+		require.NoError(t, err)
+		assert.ErrorContains(t, report.Err(), `would no longer reach "missing-target-work"`)
+	})
+
 	t.Run("during an interruption", func(t *testing.T) {
 		state := holdOneMessage(t, time.Now().Add(time.Hour))
 		send(t, http.MethodPut, "queues/%2F/"+work.Name, map[string]any{"durable": true})
@@ -217,6 +267,11 @@ func (interruptRelease) SaveCheckpoint(encoded []byte) error {
 	}
 	return nil
 }
+
+// rejectCheckpoints is a Target that interrupts a restore when it first saves its progress.
+type rejectCheckpoints struct{ Target }
+
+func (rejectCheckpoints) SaveCheckpoint([]byte) error { return context.Canceled }
 
 // discardCheckpoints is a Target for a restore that is never resumed.
 type discardCheckpoints struct{ Target }

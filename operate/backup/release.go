@@ -38,7 +38,8 @@ type checkpoint struct {
 	Horizon time.Time `json:"horizon"`
 	// Expiring lists the queues that were not emptied and have a message that expires after the horizon.
 	Expiring []plan.QueueID `json:"expiring"`
-	// CompletedAt is the time at which the cluster was first seen to be complete.
+	// CompletedAt is the time at which the cluster was first seen to be complete, including the queues in
+	// Declarations.
 	CompletedAt time.Time `json:"deployed,omitzero"`
 	// VHost is the temporary virtual host of the holding queues.
 	VHost string `json:"vhost"`
@@ -67,13 +68,13 @@ type heldQueue struct {
 // boot at that time leaves the cluster half of minRestoreTimeout to become complete before the horizon.
 func (r *checkpoint) deployBy() time.Time { return r.Horizon.Add(-minRestoreTimeout / 2) }
 
-// targetsOf returns the dead-letter targets of a held queue, except for the queues that are not part of the
-// backup, such as exclusive queues.
-func (r *checkpoint) targetsOf(h heldQueue) []plan.QueueID {
-	var targets []plan.QueueID
+// targetsOf returns the names of the recorded dead-letter targets of a held queue, except for the queues that
+// are not part of the backup, such as exclusive queues.
+func (r *checkpoint) targetsOf(h heldQueue) []string {
+	var targets []string
 	for _, count := range r.Report.Counts {
 		if count.VHost == h.VHost && slices.Contains(h.DeadLetterTargets, count.Name) {
-			targets = append(targets, count.QueueID)
+			targets = append(targets, count.Name)
 		}
 	}
 	return targets
@@ -99,9 +100,6 @@ func (r *checkpoint) save(target Target) error {
 func (r *checkpoint) releaseAll(
 	ctx context.Context, c *cluster.Cluster, target Target, progress progress.Func,
 ) (Report, error) {
-	if r.CompletedAt.IsZero() {
-		r.CompletedAt = time.Now()
-	}
 	broker := messages.OnCluster(c)
 	defer broker.Close()
 	if err := r.countUnrecordedMoves(ctx, broker); err != nil {
@@ -111,7 +109,9 @@ func (r *checkpoint) releaseAll(
 	var queues []plan.QueueID
 	for _, h := range r.HeldQueues {
 		queues = append(queues, h.QueueID)
-		queues = append(queues, r.targetsOf(h)...)
+		for _, name := range r.targetsOf(h) {
+			queues = append(queues, plan.QueueID{VHost: h.VHost, Name: name})
+		}
 	}
 	slices.SortFunc(queues, compareIDs)
 	queues = slices.Compact(queues)
@@ -127,7 +127,13 @@ func (r *checkpoint) releaseAll(
 		}
 		return keepQueuesAlive(ctx, c, r.Declarations, nil, func(ctx context.Context) (err error) {
 			reasonByQueue, err = r.releaseRemaining(ctx, c, broker, target, progress)
-			return err
+			if err != nil {
+				return err
+			}
+			// Check again, because a queue that is not kept alive can have expired in the meantime. Keeping every
+			// queue alive would do harm: it restarts the expiry timer of a quorum queue, which otherwise does not
+			// start before the horizon.
+			return r.checkQueuesExist(ctx, c)
 		})
 	})
 	if err != nil {
@@ -149,14 +155,23 @@ func (r *checkpoint) releaseAll(
 func (r *checkpoint) releaseRemaining(
 	ctx context.Context, c *cluster.Cluster, broker *messages.Broker, target Target, progress progress.Func,
 ) (map[plan.QueueID]string, error) {
-	reasonByQueue, err := r.findUnreachableTargets(ctx, c)
+	reached, err := r.findCurrentTargets(ctx, c)
 	if err != nil {
 		return nil, err
 	}
+	r.recordCompletion(reached)
+	reasonByQueue := map[plan.QueueID]string{}
 	for i := range r.HeldQueues {
 		h := &r.HeldQueues[i]
-		if h.Done || reasonByQueue[h.QueueID] != "" {
+		if h.Done {
 			continue
+		}
+		if current, found := reached[h.QueueID]; found {
+			if missing := missingTargets(h.VHost, r.targetsOf(*h), current); len(missing) > 0 {
+				reasonByQueue[h.QueueID] = "they would no longer be dead-lettered to " +
+					formatQueues(missing, maxListedQueues) + ", so declare the missing queue, binding or policy"
+				continue
+			}
 		}
 		reason, err := r.release(ctx, broker, h, target, progress)
 		if err != nil {
@@ -168,41 +183,50 @@ func (r *checkpoint) releaseRemaining(
 	return reasonByQueue, nil
 }
 
-// findUnreachableTargets returns a reason for each held queue whose messages must keep waiting, because they
-// would no longer reach one of their dead-letter targets when they expire. The first call records the
-// targets.
-func (r *checkpoint) findUnreachableTargets(
+// findCurrentTargets returns the dead-letter targets that the held queues can reach now. The result has an
+// entry for each held queue that exists and has waiting messages.
+func (r *checkpoint) findCurrentTargets(
 	ctx context.Context, c *cluster.Cluster,
-) (map[plan.QueueID]string, error) {
+) (map[plan.QueueID][]string, error) {
+	if r.allReleased() {
+		return nil, nil
+	}
 	exists, err := listRestoredQueues(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	var waiting []*heldQueue
 	var ids []plan.QueueID
-	for i, h := range r.HeldQueues {
+	for _, h := range r.HeldQueues {
 		if exists[h.QueueID] && r.Report.count(h.QueueID).Waiting > 0 {
-			waiting = append(waiting, &r.HeldQueues[i])
 			ids = append(ids, h.QueueID)
 		}
 	}
-	reached, err := findDeadLetterTargets(ctx, c, ids)
+	targets, err := findDeadLetterTargets(ctx, c, ids)
 	if err != nil {
 		return nil, err
 	}
-	reasonByQueue := map[plan.QueueID]string{}
-	for i, h := range waiting {
+	reached := map[plan.QueueID][]string{}
+	for i, id := range ids {
+		reached[id] = targets[i]
+	}
+	return reached, nil
+}
+
+// recordCompletion records the time at which the cluster is complete, and the dead-letter targets that the
+// held queues reach. It keeps what an earlier run has recorded.
+//
+// The two belong together. If the time is before the horizon, no target can have expired before it was
+// recorded.
+func (r *checkpoint) recordCompletion(reached map[plan.QueueID][]string) {
+	if r.CompletedAt.IsZero() {
+		r.CompletedAt = time.Now()
+	}
+	for i := range r.HeldQueues {
+		h := &r.HeldQueues[i]
 		if len(h.DeadLetterTargets) == 0 {
-			h.DeadLetterTargets = reached[i]
-		}
-		missing := slices.DeleteFunc(r.targetsOf(*h),
-			func(target plan.QueueID) bool { return slices.Contains(reached[i], target.Name) })
-		if len(missing) > 0 {
-			reasonByQueue[h.QueueID] = "they would no longer be dead-lettered to " +
-				formatQueues(missing, maxListedQueues) + ", so declare the missing queue, binding or policy"
+			h.DeadLetterTargets = reached[h.QueueID]
 		}
 	}
-	return reasonByQueue, nil
 }
 
 // countUnrecordedMoves counts the messages that an interrupted run moved out of a holding queue without
@@ -231,12 +255,18 @@ func (r *checkpoint) countUnrecordedMoves(ctx context.Context, broker *messages.
 
 // checkQueuesExist adds a problem for each queue whose messages went to a queue that no longer exists: either
 // the queue itself, or one of its dead-letter targets. Nothing keeps a queue with x-expires from expiring
-// while a restore is interrupted.
+// while a restore is interrupted, and only some queues are kept alive while it runs.
 func (r *checkpoint) checkQueuesExist(ctx context.Context, c *cluster.Cluster) error {
 	exists, err := listRestoredQueues(ctx, c)
 	if err != nil {
 		return err
 	}
+	r.reportMissingQueues(exists)
+	return nil
+}
+
+// reportMissingQueues adds the problems for checkQueuesExist, given the set of queues that exist.
+func (r *checkpoint) reportMissingQueues(exists map[plan.QueueID]bool) {
 	reportMissing := func(count *Count, subject string) {
 		problem := subject + " expired or was deleted before the restore was complete: unless the messages " +
 			"were consumed or dead-lettered first, use --queue to restore them again"
@@ -253,11 +283,10 @@ func (r *checkpoint) checkQueuesExist(ctx context.Context, c *cluster.Cluster) e
 	for _, h := range r.HeldQueues {
 		count := r.Report.count(h.QueueID)
 		targets := slices.Collect(maps.Keys(count.DeadLetteredTo))
-		// No record shows which targets the other messages have reached since they left the holding queue.
-		if count.Restored+count.HandledEarlier > 0 {
-			for _, target := range r.targetsOf(h) {
-				targets = append(targets, target.Name)
-			}
+		// Any message that has left the holding queue can have been meant for any of the targets. A target that
+		// had already expired when the message was routed does not appear in DeadLetteredTo.
+		if count.Restored+count.HandledEarlier+count.DeadLettered+count.Discarded > 0 {
+			targets = append(targets, r.targetsOf(h)...)
 		}
 		slices.Sort(targets)
 		for _, name := range targets {
@@ -266,7 +295,6 @@ func (r *checkpoint) checkQueuesExist(ctx context.Context, c *cluster.Cluster) e
 			}
 		}
 	}
-	return nil
 }
 
 // listRestoredQueues returns the set of queues that exist in the restored cluster.

@@ -124,6 +124,54 @@ func TestADeploymentAfterTheHorizonFailsTheQueuesThatExpire(t *testing.T) {
 	assert.Error(t, r.finalReport(nil).Err())
 }
 
+// A dead-letter target that disappears during a restore fails the restore, whatever happened to the messages
+// that have left the holding queue. Messages that are still waiting are safe.
+func TestAMissingDeadLetterTargetFailsTheRestore(t *testing.T) {
+	retry := plan.QueueID{VHost: "/", Name: "retry"}
+	work := plan.QueueID{VHost: "/", Name: "work"}
+	audit := plan.QueueID{VHost: "/", Name: "audit"}
+	for name, count := range map[string]Count{
+		"waiting":               {Waiting: 1},
+		"restored":              {Restored: 1},
+		"discarded":             {Discarded: 1},
+		"sent to the target":    {DeadLettered: 1, DeadLetteredTo: map[string]int{work.Name: 1}},
+		"sent to another queue": {DeadLettered: 1, DeadLetteredTo: map[string]int{audit.Name: 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			count.QueueID = retry
+			r := checkpoint{
+				HeldQueues: []heldQueue{{QueueID: retry, DeadLetterTargets: []string{audit.Name, work.Name}}},
+				Report: Report{Counts: []Count{
+					count, {Queue: Queue{QueueID: work}}, {Queue: Queue{QueueID: audit}},
+				}},
+			}
+			r.reportMissingQueues(map[plan.QueueID]bool{retry: true, audit: true, work: true})
+			require.NoError(t, r.Report.Err())
+
+			r.reportMissingQueues(map[plan.QueueID]bool{retry: true, audit: true})
+			problems := r.Report.count(retry).Problems
+			if count.Waiting > 0 {
+				assert.Empty(t, problems)
+				return
+			}
+			require.Len(t, problems, 1)
+			assert.Contains(t, problems[0], `target "work" expired`)
+		})
+	}
+}
+
+func TestAResumedRestoreKeepsTheRecordedTargets(t *testing.T) {
+	retry := plan.QueueID{VHost: "/", Name: "retry"}
+	r := checkpoint{HeldQueues: []heldQueue{{QueueID: retry}}}
+	r.recordCompletion(map[plan.QueueID][]string{retry: {"audit", "work"}})
+	completedAt := r.CompletedAt
+	require.False(t, completedAt.IsZero())
+
+	r.recordCompletion(map[plan.QueueID][]string{retry: {"audit"}})
+	assert.Equal(t, []string{"audit", "work"}, r.HeldQueues[0].DeadLetterTargets)
+	assert.Equal(t, completedAt, r.CompletedAt)
+}
+
 func TestCheckpointSurvivesJSONRoundTrip(t *testing.T) {
 	q := savedQueue(plan.Classic, 0, 10)
 	original := checkpoint{

@@ -87,14 +87,15 @@ func (a *Archive) RestoreQueues(
 		if err != nil {
 			return fmt.Errorf("no message was restored: %w", err)
 		}
-		return restoreSources(ctx, liveBroker, sources, &report, progress)
+		return restoreSources(ctx, c, liveBroker, sources, &report, progress)
 	})
 	return report, err
 }
 
 // restoreSources transfers the messages of all sources to the running cluster, and counts them in report.
 func restoreSources(
-	ctx context.Context, live *messages.Broker, sources []sourceQueue, report *Report, progress progress.Func,
+	ctx context.Context, c *cluster.Cluster, live *messages.Broker, sources []sourceQueue, report *Report,
+	progress progress.Func,
 ) error {
 	// Restore in two passes. Queues with messages that will expire soon (see replica.Due) come last. If such a
 	// message is dead-lettered to another restored queue, it is then enqueued behind that queue's own
@@ -108,6 +109,12 @@ func restoreSources(
 				return err
 			}
 		}
+	}
+	// A dead-letter target that is not being restored is not kept alive, so it can have expired by now. This
+	// is a problem in the report instead of an error, so that the operator still sees what was restored.
+	if err := checkDeadLetterTargets(ctx, c, live, sources); err != nil {
+		report.Problems = append(report.Problems, "expired messages may have been lost, because the check of "+
+			"the dead-letter targets failed after the restore: "+err.Error())
 	}
 	return nil
 }
@@ -246,18 +253,24 @@ func (q sourceQueue) checkTargets(exchange *string, reached []string) error {
 	if redirected && len(reached) > 0 {
 		return nil
 	}
-	var missing []plan.QueueID
-	for _, name := range q.deadLetterTargets {
-		if !slices.Contains(reached, name) {
-			missing = append(missing, plan.QueueID{VHost: q.VHost, Name: name})
-		}
-	}
+	missing := missingTargets(q.VHost, q.deadLetterTargets, reached)
 	if len(missing) == 0 {
 		return nil
 	}
 	return fmt.Errorf("messages of %q are dead-lettered when they expire, but would no longer reach %s. "+
 		"Restore each missing queue too, with another --queue, or declare the missing queue, binding or policy",
 		q.Name, formatQueues(missing, maxListedQueues))
+}
+
+// missingTargets returns those of the expected dead-letter targets in a virtual host that are not reached.
+func missingTargets(vhost string, expected, reached []string) []plan.QueueID {
+	var missing []plan.QueueID
+	for _, name := range expected {
+		if !slices.Contains(reached, name) {
+			missing = append(missing, plan.QueueID{VHost: vhost, Name: name})
+		}
+	}
+	return missing
 }
 
 // restore transfers the queue's messages to the running cluster, and counts them.

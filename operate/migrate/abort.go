@@ -21,7 +21,7 @@ import (
 // applications from the old cluster are using the stack. It returns a description of everything that
 // remains in the stack.
 func (m *Migration) Abort(ctx context.Context) (leftovers []string, err error) {
-	m.examined = map[definitions.ID]int{}
+	m.examined = map[definitions.ID]messages.Queue{}
 	if err := m.checkAbort(ctx); err != nil {
 		return nil, err
 	}
@@ -47,10 +47,7 @@ func (m *Migration) Abort(ctx context.Context) (leftovers []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("checking that the stack's queues are still empty: %w", err)
 	}
-	obstacles := unrouted
-	if _, waitingFor := undrained(snap, planAbort(snap, m.New.Owned)); waitingFor != "" {
-		obstacles = append(obstacles, waitingFor+". Run `warren migrate abort` again")
-	}
+	obstacles := slices.Concat(unrouted, m.describeLateMessages(snap, planAbort(snap, m.New.Owned)))
 	if err := refuse("the links were removed, but the abort is not complete", obstacles...); err != nil {
 		return nil, err
 	}
@@ -59,6 +56,22 @@ func (m *Migration) Abort(ctx context.Context) (leftovers []string, err error) {
 		return nil, err
 	}
 	return leftovers, m.cleanUp(ctx)
+}
+
+// describeLateMessages describes the messages that are still in the stack after the links were removed,
+// except for those that the operator has agreed to leave there.
+func (m *Migration) describeLateMessages(snap snapshot, queues abortPlan) []string {
+	var lines []string
+	if _, waitingFor := undrained(snap, queues); waitingFor != "" {
+		lines = append(lines, waitingFor+". Run `warren migrate abort` again")
+	}
+	if m.AcceptChanges {
+		return lines
+	}
+	for _, line := range describeAbortChanges(snap, abortPlan{stranded: queues.stranded}) {
+		lines = append(lines, line+". To leave the messages in the stack, use --accept-changes")
+	}
+	return lines
 }
 
 // abortPlan groups the stack's queues by how an abort handles their messages.
@@ -139,7 +152,9 @@ func (m *Migration) checkAbort(ctx context.Context) error {
 		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
 
-	if err := m.checkAbortChanges(ctx, snap, queues); err != nil {
+	broker := messages.OnCluster(m.Stack)
+	defer broker.Close()
+	if err := m.checkAbortChanges(ctx, broker, snap, queues); err != nil {
 		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
 	return nil
@@ -179,17 +194,17 @@ func abortObstacles(snap snapshot, queues abortPlan) []string {
 
 // checkAbortChanges returns an error if an abort would alter messages of the given queues or leave some
 // behind, unless the operator has accepted that.
-func (m *Migration) checkAbortChanges(ctx context.Context, snap snapshot, queues abortPlan) error {
+func (m *Migration) checkAbortChanges(
+	ctx context.Context, broker *messages.Broker, snap snapshot, queues abortPlan,
+) error {
 	if m.AcceptChanges {
 		return nil
 	}
 	lines := describeAbortChanges(snap, queues)
-	broker := messages.OnCluster(m.Stack)
-	defer broker.Close()
 	// The messages of an expiring queue are moved too, once they have been dead-lettered.
 	for _, from := range slices.Concat(queues.expiring, queues.linkable) {
 		// A queue that is linked back was examined before it was linked.
-		if from.Messages == 0 || snap.links[from.id()].back || m.examined[from.id()] == from.Messages {
+		if from.Messages == 0 || snap.links[from.id()].back {
 			continue
 		}
 		change, err := m.examineMessages(ctx, broker, from, snap.old.series.DefaultMaxMessageSize())
@@ -204,7 +219,6 @@ func (m *Migration) checkAbortChanges(ctx context.Context, snap snapshot, queues
 		if change != "" {
 			lines = append(lines, from.id().String()+" "+change)
 		}
-		m.examined[from.id()] = from.Messages
 	}
 	return refuse("the abort cannot preserve everything. To proceed anyway, use --accept-changes", lines...)
 }
@@ -239,13 +253,23 @@ func describeAbortChanges(snap snapshot, queues abortPlan) []string {
 
 // examineMessages reads the messages in one of the stack's queues without removing them. If a link could
 // not move a message unchanged, examineMessages describes the problem in a phrase that follows the queue's
-// name.
+// name. It does not read the messages again if they have already passed and the queue has not changed.
 func (m *Migration) examineMessages(
 	ctx context.Context, broker *messages.Broker, q queue, maxSize int64,
 ) (change string, err error) {
+	// The counts in q come from a snapshot that can be minutes old, so query the queue itself.
+	name := rabbitmq.QueueName{VHost: q.VHost, Name: q.Name}
+	current, err := broker.Describe(ctx, name)
+	if err != nil {
+		return "", err
+	}
+	if previous, examined := m.examined[q.id()]; examined && hasSameMessages(previous, current) {
+		return "", nil
+	}
+
 	m.Progress.Printf("examining the messages of %s", q.id())
 	transfer := messages.Transfer{
-		From: broker, To: broker, Queue: rabbitmq.QueueName{VHost: q.VHost, Name: q.Name}, Progress: m.Progress,
+		From: broker, To: broker, Queue: name, Progress: m.Progress,
 		Done: func() bool { return change != "" }, Details: q.deadLettersWithOriginalKeys(),
 		Decide: func(message messages.Message) messages.Decision {
 			switch {
@@ -262,8 +286,23 @@ func (m *Migration) examineMessages(
 			return messages.Keep("examined")
 		},
 	}
-	_, err = transfer.Run(ctx)
-	return change, err
+	if _, err := transfer.Run(ctx); err != nil {
+		return change, err
+	}
+	if change == "" {
+		m.examined[q.id()] = current
+	}
+	return change, nil
+}
+
+// hasSameMessages reports whether a queue can be assumed to contain the same messages as before. Equal
+// counts are not sufficient if the queue has consumers, a TTL or a length limit, because a new message can
+// then have replaced an old one.
+func hasSameMessages(before, now messages.Queue) bool {
+	hasConsumers := before.Consumers > 0 || now.Consumers > 0 ||
+		before.Unacknowledged > 0 || now.Unacknowledged > 0
+	dropsMessages := now.MessageTTL != nil || now.MaxLength != nil || now.MaxBytes != nil
+	return !hasConsumers && !dropsMessages && before.Ready == now.Ready && before.Bytes == now.Bytes
 }
 
 // drain moves the messages of the stack's queues back to the old cluster. It links the queues, and waits
@@ -353,9 +392,11 @@ func (m *Migration) linkBack(ctx context.Context, snap snapshot, linkable []queu
 	}
 	// Add the shovels that empty the old cluster's catch-all queues.
 	rerouting, destinations := snap.reroute(snap.old, backPrefix, m.oldURIs)
+	broker := messages.OnCluster(m.Stack)
+	defer broker.Close()
 	err := m.setLinks(ctx, append(shovels, rerouting...), m.Old,
 		routes(snap.old, backPrefix, append(linked, destinations...)),
-		func(source definitions.ID) (bool, error) { return m.checkLinkBack(ctx, snap, source) })
+		func(source definitions.ID) (bool, error) { return m.checkLinkBack(ctx, broker, snap, source) })
 	if code := rabbitmq.StatusCode(err); code == http.StatusUnauthorized || code == http.StatusForbidden {
 		return refuse("the user in --from needs all permissions in the old cluster's virtual hosts. Grant them, "+
 			"and run the same command again", err.Error())
@@ -363,10 +404,10 @@ func (m *Migration) linkBack(ctx context.Context, snap snapshot, linkable []queu
 	return err
 }
 
-// checkLinkBack is the [linkCheck] for links to the old cluster. A queue that was empty when the abort began
-// has not been checked yet, and a destination with a length limit may have filled up.
+// checkLinkBack is the [linkCheck] for links to the old cluster. The queue may have received messages since
+// the abort began, and a destination with a length limit may have filled up.
 func (m *Migration) checkLinkBack(
-	ctx context.Context, snap snapshot, source definitions.ID,
+	ctx context.Context, broker *messages.Broker, snap snapshot, source definitions.ID,
 ) (allowed bool, err error) {
 	current, err := m.readRecord(ctx)
 	if err != nil {
@@ -379,7 +420,7 @@ func (m *Migration) checkLinkBack(
 		return true, nil
 	}
 	from := snap.stack.queues[source]
-	if err := m.checkAbortChanges(ctx, snap, abortPlan{linkable: []queue{from}}); err != nil {
+	if err := m.checkAbortChanges(ctx, broker, snap, abortPlan{linkable: []queue{from}}); err != nil {
 		return false, err
 	}
 	to := snap.old.queues[source]

@@ -125,6 +125,7 @@ func (m *Migration) describeLeftovers(ctx context.Context) []string {
 // receives the messages whose destination queue was missing.
 //
 // When removeLinks returns, RabbitMQ's statistics include every message that the links have left behind.
+// If m.Old is nil, it does not wait for the statistics, because the old cluster cannot be checked.
 func (m *Migration) removeLinks(ctx context.Context) (unrouted []string, err error) {
 	m.Progress.Printf("removing the links")
 	if err := m.removeShovels(ctx); err != nil {
@@ -150,6 +151,9 @@ func (m *Migration) removeLinks(ctx context.Context) (unrouted []string, err err
 	// Another command can have created one more shovel before it noticed that it must stop.
 	if err := m.removeShovels(ctx); err != nil {
 		return nil, err
+	}
+	if m.Old == nil {
+		return unrouted, nil
 	}
 	m.Progress.Printf("waiting for current statistics")
 	return unrouted, wait.Sleep(ctx, statisticsDelay)

@@ -14,6 +14,7 @@ import (
 	"warren/internal/progress"
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/operate/messages"
 )
 
 const (
@@ -50,9 +51,9 @@ type Migration struct {
 
 	// declaredAt records when this process declared each queue in the stack.
 	declaredAt map[definitions.ID]time.Time
-	// examined records how many messages each of the stack's queues contained when this process examined it
-	// for an abort.
-	examined map[definitions.ID]int
+	// examined contains the stack's queues whose messages this process has found safe to move back. Each value
+	// is the state of the queue just before its messages were examined.
+	examined map[definitions.ID]messages.Queue
 	// missingWorkers lists the shovels that had no worker in the most recent snapshot.
 	missingWorkers missingWorkers
 }

@@ -36,6 +36,8 @@ func TestChangesDuringMigrationCommands(t *testing.T) {
 		{"a destination fills during start", testDestinationFillsDuringStart},
 		{"a message arrives after unlinking", testMessageAfterUnlinking},
 		{"messages arrive during abort", testMessagesDuringAbort},
+		{"a message arrives while abort links other queues", testMessageWhileLinkingBack},
+		{"a queue is stranded after unlinking", testStrandedAfterUnlinking},
 	})
 }
 
@@ -272,6 +274,56 @@ func testMessagesDuringAbort(p clusterPair) {
 
 	p.migrate("abort", "--accept-changes")
 	p.awaitMessages(p.old, work, 12)
+}
+
+// testMessageWhileLinkingBack publishes an AMQP 1.0 message to a queue that an abort has examined but has not
+// linked yet. The abort must examine that queue again.
+func testMessageWhileLinkingBack(p clusterPair) {
+	work := rabbitmq.QueueName{VHost: "b", Name: "work"}
+	p.declare(work, 0)
+	p.migrate("start")
+
+	// The fillers are declared after the start, so that they have no links to the stack.
+	oldChannel, _ := p.openChannel(p.old)
+	newChannel, disconnect := p.openChannel(p.new)
+	for _, queue := range append(p.declareFillers(oldChannel), work.Name) {
+		p.declareAndPublish(newChannel, queue, nil, numberedMessages(queue, 1)...)
+	}
+	disconnect()
+	p.awaitMessages(p.new, work, 1)
+
+	abort := p.startInBackground("abort")
+	p.awaitShovels(func(count int) bool { return count > 1 })
+	abort.pause()
+	require.Less(p.t, p.countShovels(), fillerCount, "the links were created too soon")
+	p.publishWithAMQP10(work.Name)
+	abort.resume()
+	require.ErrorContains(p.t, abort.awaitExit(), "queue work in vhost b contains AMQP 1.0 messages")
+	p.awaitMessages(p.new, work, 2)
+
+	p.migrate("abort", "--accept-changes")
+	p.awaitMessages(p.old, work, 2)
+}
+
+// testStrandedAfterUnlinking publishes to a queue that exists only in the stack, after an abort has removed
+// the shovels. The abort may leave that message behind only with --accept-changes.
+func testStrandedAfterUnlinking(p clusterPair) {
+	p.declare(rabbitmq.QueueName{VHost: "b", Name: "q"}, 0)
+	p.migrate("start")
+
+	late := rabbitmq.QueueName{VHost: "b", Name: "late"}
+	abort := p.unlinkAndPause("abort")
+	channel, disconnect := p.openChannel(p.new)
+	p.declareAndPublish(channel, late.Name, nil, numberedMessages("late-", 1)...)
+	disconnect()
+	p.awaitMessages(p.new, late, 1)
+	abort.resume()
+	err := abort.awaitExit()
+	require.ErrorContains(p.t, err, "the links were removed, but")
+	require.ErrorContains(p.t, err, "queue late in vhost b contains 1 message that would stay in the stack")
+
+	p.migrate("abort", "--accept-changes")
+	p.awaitMessages(p.new, late, 1)
 }
 
 // publishWithAMQP10 publishes a message to one of the stack's queues in the virtual host named "b".

@@ -24,6 +24,8 @@ type Recorder struct {
 	// pathIndexes maps each path to the position of its bit in messageState.receivers. It is set only if the
 	// audience is Everyone. Otherwise every lookup yields 0, so that all paths share bit 0.
 	pathIndexes map[string]int
+	// lastConfirms contains the time of the latest confirm on each path. See LastConfirm.
+	lastConfirms map[string]time.Duration
 }
 
 // Audience specifies which consumers should receive each message.
@@ -66,10 +68,11 @@ type Counts struct {
 func NewRecorder(scenario string, paths ...string) *Recorder {
 	now := time.Now()
 	return &Recorder{
-		start:    now,
-		history:  History{Scenario: scenario, Started: now, Paths: paths},
-		messages: map[string]messageState{},
-		activity: map[string]pathActivity{},
+		start:        now,
+		history:      History{Scenario: scenario, Started: now, Paths: paths},
+		messages:     map[string]messageState{},
+		activity:     map[string]pathActivity{},
+		lastConfirms: map[string]time.Duration{},
 	}
 }
 
@@ -86,6 +89,13 @@ func (r *Recorder) SetWorkload(workload string, audience Audience) {
 			r.pathIndexes[path] = i
 		}
 	}
+}
+
+// Workload returns the workload that was passed to SetWorkload.
+func (r *Recorder) Workload() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.history.Workload
 }
 
 // Now returns the current offset from the start of the history.
@@ -132,6 +142,10 @@ func (a Attempt) Done(o Outcome, err error) {
 		r.counts.Confirmed++
 		r.updateMessage(a.publish.ID, messageState{confirmed: true, stored: a.publish.Path == Stored})
 		r.activity[a.publish.Path] = pathActivity{confirmed: true, delivered: r.activity[a.publish.Path].delivered}
+		r.lastConfirms[a.publish.Path] = a.publish.Done
+		if a.publish.Path != Stored {
+			r.lastConfirms[""] = a.publish.Done
+		}
 	}
 }
 
@@ -269,6 +283,14 @@ func (r *Recorder) Counts() Counts {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.counts
+}
+
+// LastConfirm returns the time of the latest confirm on a path, or 0 if there has been none. The path ""
+// stands for all paths together, except for [Stored].
+func (r *Recorder) LastConfirm(path string) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lastConfirms[path]
 }
 
 // Missing returns the number of confirmed messages that have not been delivered yet. At the end of a run,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -345,7 +346,46 @@ func (e *execution) injectAndHeal(ctx context.Context, step Step, target fault.T
 	e.record(name, injection.Description)
 
 	e.startPhase("hold")
-	return e.hold(ctx, step)
+	injected := e.recorder.Now()
+	if err := e.hold(ctx, step); err != nil {
+		return err
+	}
+	return e.awaitConfirms(ctx, step.Fault.Expect, injected)
+}
+
+// confirmPollInterval is how often awaitConfirms checks for new confirms.
+const confirmPollInterval = 50 * time.Millisecond
+
+// awaitConfirms waits until each path that has an outage limit has either received a new confirm or exceeded
+// its limit. It is called while the fault is still in effect. Many faults are held for less time than their
+// limits, so healing would otherwise end the pause of a client that never fails over, and hide that defect.
+//
+// Exceeding a limit is not an error here, because the checker finds the pause in the history.
+func (e *execution) awaitConfirms(
+	ctx context.Context, expect checker.Expectation, injected time.Duration,
+) error {
+	guarantee, _ := checker.GuaranteeOf(e.recorder.Workload()) // The checker reports an unknown workload.
+	if guarantee.Unreplicated || guarantee.PerQueueLimits {    // These workloads have no limits for paths.
+		return nil
+	}
+	holdEnded := e.recorder.Now()
+	for path, limit := range expect.ScaledTo(e.Speed).MaxOutage {
+		if path != "" && !slices.Contains(e.Rig.Paths(), path) { // For example, there is no virtual address.
+			continue
+		}
+		for {
+			lastConfirm := e.recorder.LastConfirm(path)
+			// The time before the injection is left out, because the checker does not always count it.
+			pause := e.recorder.Now() - max(lastConfirm, injected)
+			if lastConfirm >= holdEnded || pause > limit {
+				break
+			}
+			if err := wait.Sleep(ctx, confirmPollInterval); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // record adds an event about a fault to the history and the report. If the scenario runs a Plan, whose

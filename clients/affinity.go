@@ -79,14 +79,14 @@ func (p *Producer) searchForPreferredNode(ctx context.Context, s *session, delay
 // synchronized.
 func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d+1) }
 
-// tryPreferredNode opens a session on the preferred node. It returns nil if s is already on that node, or
-// if there is no preferred node.
+// tryPreferredNode opens a session on the preferred node. It returns nil if s is already on that node, if
+// there is no preferred node, or if the producer has recently left that node because it refused access.
 func (p *Producer) tryPreferredNode(ctx context.Context, s *session) (*session, error) {
 	node, err := p.locate(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("locating the preferred node: %w", err)
 	}
-	if node == "" || node == nodeName(s.Conn) {
+	if node == "" || node == nodeName(s.Conn) || p.opener.connector.recentlyLeft(node) {
 		return nil, nil
 	}
 	conn, err := p.opener.connector.dialNode(ctx, node)

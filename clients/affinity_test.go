@@ -120,6 +120,34 @@ func TestAffinityToAnUnreachableNode(t *testing.T) {
 	require.EqualValues(t, 1, calls.Load())
 }
 
+// The producer starts on the first endpoint and moves to the second, which is also the next one to be dialed.
+// When that node starts to refuse access, the producer must neither dial it again nor move back to it.
+func TestAffinityLeavesANodeThatRefusesAccess(t *testing.T) {
+	var refuses atomic.Bool
+	other := startFakeBroker(t, ackAll)
+	other.nodeName = roundRobin("a")
+	preferred := startFakeBroker(t, func(c *fakeChannel, tag uint64, _ published) {
+		if refuses.Load() {
+			c.closeChannel(403, forbiddenReply)
+			return
+		}
+		c.ack(tag)
+	})
+	preferred.nodeName = roundRobin("b")
+	var calls atomic.Int32
+	p := newTestProducer(t, []string{other.uri(), preferred.uri()}, WithAffinity(fixedLocator("b", &calls)),
+		withAffinityInterval(2*time.Millisecond))
+	publishUntil(t, p, func() bool { return len(preferred.received()) > 0 })
+
+	refuses.Store(true)
+	require.NoError(t, p.Publish(testContext(t, time.Minute), Message{}))
+	callsBefore := calls.Load()
+	require.Eventually(t, func() bool { return calls.Load() > callsBefore+2 }, 30*time.Second, time.Millisecond,
+		"the producer must keep looking up the preferred node, without moving to it")
+	require.NoError(t, p.Publish(testContext(t, time.Minute), Message{}))
+	require.Equal(t, 1, preferred.connections())
+}
+
 // Before it switches to the new connection, the producer waits for the messages in flight and sends no new
 // messages.
 func TestAffinityWaitsForMessagesInFlight(t *testing.T) {

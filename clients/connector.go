@@ -35,6 +35,7 @@ type connector struct {
 	lastErr         error             // the error from the latest attempt, or nil
 	futileHedges    int               // consecutive attempts in which a parallel dial (a hedge) did not help
 	lastRelogin     time.Time         // when a connection was last closed by relogin
+	refusingNode    string            // the node that the latest relogin tried to leave, if any
 	credentialsCall *credentialsCall  // the call in progress, or nil
 	nodes           map[string]string // the node that each endpoint most recently led to
 	background      sync.WaitGroup    // goroutines that are dialing or closing
@@ -428,6 +429,22 @@ func (c *connector) relogin(conn *transport.Conn, refusalErr error) bool {
 		return false
 	}
 	c.lastRelogin = time.Now()
+	c.refusingNode = ""
+	if !canRenewToken {
+		c.refusingNode = nodeName(conn)
+		// After a move to the preferred node (see WithAffinity), the next endpoint can be the current one.
+		if c.endpoints[c.next].String() == conn.Endpoint.String() {
+			c.next = (c.next + 1) % len(c.endpoints)
+		}
+	}
 	c.dropConnLocked()
 	return true
+}
+
+// recentlyLeft reports whether relogin left the node less than reloginInterval ago. A producer must not move
+// back to that node yet, because relogin could not leave it again.
+func (c *connector) recentlyLeft(node string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return node == c.refusingNode && time.Since(c.lastRelogin) < reloginInterval
 }

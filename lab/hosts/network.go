@@ -126,10 +126,7 @@ func (h Host) namespaceFile() string { return filepath.Join("/run/netns", h.name
 
 // removeNamespace removes the host's network namespace and its veth pair.
 func (h Host) removeNamespace(ctx context.Context) error {
-	var problems []error
-	if linkExists(h.link()) {
-		problems = append(problems, run(ctx, "ip", "link", "delete", h.link()))
-	}
+	problems := []error{removeLink(ctx, h.link())}
 	if exists(h.namespaceFile()) {
 		problems = append(problems, run(ctx, "ip", "netns", "delete", h.namespace()))
 	}
@@ -138,18 +135,31 @@ func (h Host) removeNamespace(ctx context.Context) error {
 
 // removeNetwork removes the bridge and its iptables rules.
 func (l *Lab) removeNetwork(ctx context.Context) error {
-	err := l.removeFirewallRules(ctx)
-	if linkExists(l.bridge()) {
-		err = errors.Join(err, run(ctx, "ip", "link", "delete", l.bridge()))
+	rulesErr := l.removeFirewallRules(ctx)
+	linkErr := removeLink(ctx, l.bridge())
+	return errors.Join(rulesErr, linkErr)
+}
+
+// removeLink removes a network interface, if it exists.
+func removeLink(ctx context.Context, name string) error {
+	found, err := linkExists(name)
+	if err != nil {
+		return err
 	}
-	return err
+	if !found {
+		return nil
+	}
+	return run(ctx, "ip", "link", "delete", name)
 }
 
 // linkExists reports whether this process's network namespace contains a network interface. It does not
 // look in /sys/class/net, which shows the original namespace after `nsenter --net`.
-func linkExists(name string) bool {
-	_, err := net.InterfaceByName(name)
-	return err == nil
+func linkExists(name string) (bool, error) {
+	links, err := net.Interfaces()
+	if err != nil {
+		return false, fmt.Errorf("looking for the network interface %s: %w", name, err)
+	}
+	return slices.ContainsFunc(links, func(link net.Interface) bool { return link.Name == name }), nil
 }
 
 func exists(path string) bool {

@@ -49,7 +49,11 @@ func (l *Lab) PowerOff(ctx context.Context, h Host) error {
 
 // Unplug disconnects a host from the network. Its processes keep running.
 func (h Host) Unplug(ctx context.Context) error {
-	if !linkExists(h.link()) {
+	found, err := linkExists(h.link())
+	if err != nil {
+		return err
+	}
+	if !found {
 		return nil
 	}
 	return run(ctx, "ip", "link", "set", h.link(), "down")

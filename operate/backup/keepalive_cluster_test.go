@@ -254,6 +254,46 @@ func TestARestoreNoticesAMissingDeadLetterTarget(t *testing.T) {
 	})
 }
 
+// The dead-letter target still exists in this test, but the expired message can no longer reach it.
+//
+//cluster:shared
+func TestARestoreNoticesADeletedDeadLetterBinding(t *testing.T) {
+	c := livetest.Open(t)
+	retry := plan.QueueID{VHost: "/", Name: "unbound-retry"}
+	work := plan.QueueID{VHost: "/", Name: "unbound-work"}
+	holding := rabbitmq.QueueName{VHost: "/", Name: "unbound-holding"}
+	livetest.DeclareQueue(t, c, retry.Name, map[string]any{
+		"x-queue-type": cluster.Classic, "x-message-ttl": 1,
+		"x-dead-letter-exchange": "amq.direct", "x-dead-letter-routing-key": work.Name,
+	})
+	livetest.DeclareQueue(t, c, work.Name, map[string]any{"x-queue-type": cluster.Quorum})
+	livetest.DeclareQueue(t, c, holding.Name, map[string]any{"x-queue-type": cluster.Quorum})
+	send := func(method, path string, body any) {
+		require.NoError(t, c.Send(t.Context(), c.Nodes()[0], time.Minute, method, path, body))
+	}
+	bindings := "bindings/%2F/e/amq.direct/q/" + work.Name
+	send(http.MethodPost, bindings, map[string]any{"routing_key": work.Name})
+	send(http.MethodPost, "exchanges/%2F/amq.default/publish", map[string]any{
+		"routing_key": holding.Name, "properties": map[string]any{}, "payload": "x", "payload_encoding": "string",
+	})
+	state := checkpoint{
+		VHost: "resumed-holding", Horizon: time.Now().Add(time.Hour),
+		HeldQueues: []heldQueue{{QueueID: retry, Holding: holding}},
+		Report: Report{Counts: []Count{
+			{Queue: Queue{QueueID: retry}, Saved: 1, Waiting: 1}, {Queue: Queue{QueueID: work}},
+		}},
+	}
+
+	report, err := state.releaseAll(t.Context(), c, discardCheckpoints{}, func(line string) {
+		if strings.HasPrefix(line, "Putting back 1 message of") {
+			send(http.MethodDelete, bindings+"/"+work.Name, nil)
+		}
+	})
+	require.NoError(t, err)
+	require.ErrorIs(t, report.Err(), ErrUnaccounted)
+	assert.Contains(t, report.count(retry).Problems[0], `no longer reach "unbound-work"`)
+}
+
 // interruptRelease is a Target that interrupts a restore just before it moves the first message.
 type interruptRelease struct{ Target }
 

@@ -133,7 +133,10 @@ func (r *checkpoint) releaseAll(
 			// Check again, because a queue that is not kept alive can have expired in the meantime. Keeping every
 			// queue alive would do harm: it restarts the expiry timer of a quorum queue, which otherwise does not
 			// start before the horizon.
-			return r.checkQueuesExist(ctx, c)
+			if err := r.checkQueuesExist(ctx, c); err != nil {
+				return err
+			}
+			return r.checkTargetsReachable(ctx, c)
 		})
 	})
 	if err != nil {
@@ -155,7 +158,7 @@ func (r *checkpoint) releaseAll(
 func (r *checkpoint) releaseRemaining(
 	ctx context.Context, c *cluster.Cluster, broker *messages.Broker, target Target, progress progress.Func,
 ) (map[plan.QueueID]string, error) {
-	reached, err := r.findCurrentTargets(ctx, c)
+	reached, err := r.findCurrentTargets(ctx, c, func(count *Count) bool { return count.Waiting > 0 })
 	if err != nil {
 		return nil, err
 	}
@@ -166,12 +169,10 @@ func (r *checkpoint) releaseRemaining(
 		if h.Done {
 			continue
 		}
-		if current, found := reached[h.QueueID]; found {
-			if missing := missingTargets(h.VHost, r.targetsOf(*h), current); len(missing) > 0 {
-				reasonByQueue[h.QueueID] = "they would no longer be dead-lettered to " +
-					formatQueues(missing, maxListedQueues) + ", so declare the missing queue, binding or policy"
-				continue
-			}
+		if missing := r.unreachableTargets(*h, reached); len(missing) > 0 {
+			reasonByQueue[h.QueueID] = "they would no longer be dead-lettered to " +
+				formatQueues(missing, maxListedQueues) + ", so declare the missing queue, binding or policy"
+			continue
 		}
 		reason, err := r.release(ctx, broker, h, target, progress)
 		if err != nil {
@@ -184,23 +185,24 @@ func (r *checkpoint) releaseRemaining(
 }
 
 // findCurrentTargets returns the dead-letter targets that the held queues can reach now. The result has an
-// entry for each held queue that exists and has waiting messages.
+// entry for each held queue that exists and whose count is selected.
 func (r *checkpoint) findCurrentTargets(
-	ctx context.Context, c *cluster.Cluster,
+	ctx context.Context, c *cluster.Cluster, selected func(*Count) bool,
 ) (map[plan.QueueID][]string, error) {
-	if r.allReleased() {
+	var ids []plan.QueueID
+	for _, h := range r.HeldQueues {
+		if selected(r.Report.count(h.QueueID)) {
+			ids = append(ids, h.QueueID)
+		}
+	}
+	if len(ids) == 0 {
 		return nil, nil
 	}
 	exists, err := listRestoredQueues(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	var ids []plan.QueueID
-	for _, h := range r.HeldQueues {
-		if exists[h.QueueID] && r.Report.count(h.QueueID).Waiting > 0 {
-			ids = append(ids, h.QueueID)
-		}
-	}
+	ids = slices.DeleteFunc(ids, func(id plan.QueueID) bool { return !exists[id] })
 	targets, err := findDeadLetterTargets(ctx, c, ids)
 	if err != nil {
 		return nil, err
@@ -210,6 +212,16 @@ func (r *checkpoint) findCurrentTargets(
 		reached[id] = targets[i]
 	}
 	return reached, nil
+}
+
+// unreachableTargets returns the recorded dead-letter targets of a held queue that are missing from the
+// result of findCurrentTargets. It returns nil if that result has no entry for the queue.
+func (r *checkpoint) unreachableTargets(h heldQueue, reached map[plan.QueueID][]string) []plan.QueueID {
+	current, found := reached[h.QueueID]
+	if !found {
+		return nil
+	}
+	return missingTargets(h.VHost, r.targetsOf(h), current)
 }
 
 // recordCompletion records the time at which the cluster is complete, and the dead-letter targets that the
@@ -285,7 +297,7 @@ func (r *checkpoint) reportMissingQueues(exists map[plan.QueueID]bool) {
 		targets := slices.Collect(maps.Keys(count.DeadLetteredTo))
 		// Any message that has left the holding queue can have been meant for any of the targets. A target that
 		// had already expired when the message was routed does not appear in DeadLetteredTo.
-		if count.Restored+count.HandledEarlier+count.DeadLettered+count.Discarded > 0 {
+		if hasReleasedMessages(count) {
 			targets = append(targets, r.targetsOf(h)...)
 		}
 		slices.Sort(targets)
@@ -295,6 +307,31 @@ func (r *checkpoint) reportMissingQueues(exists map[plan.QueueID]bool) {
 			}
 		}
 	}
+}
+
+// hasReleasedMessages reports whether any message of a held queue has left its holding queue.
+func hasReleasedMessages(count *Count) bool {
+	return count.Restored+count.HandledEarlier+count.DeadLettered+count.Discarded > 0
+}
+
+// checkTargetsReachable adds a problem for each held queue that has lost the route to a dead-letter target,
+// for example because a binding was deleted while its messages were being put back. It leaves out the queues
+// that already have a problem, such as a target that no longer exists.
+func (r *checkpoint) checkTargetsReachable(ctx context.Context, c *cluster.Cluster) error {
+	reached, err := r.findCurrentTargets(ctx, c, func(count *Count) bool {
+		return hasReleasedMessages(count) && len(count.Problems) == 0
+	})
+	if err != nil {
+		return err
+	}
+	for _, h := range r.HeldQueues {
+		if missing := r.unreachableTargets(h, reached); len(missing) > 0 {
+			r.Report.count(h.QueueID).addProblem("its expired messages no longer reach %s: declare the missing "+
+				"exchange, binding or policy, and use --queue to restore them again",
+				formatQueues(missing, maxListedQueues))
+		}
+	}
+	return nil
 }
 
 // listRestoredQueues returns the set of queues that exist in the restored cluster.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"warren/definitions"
@@ -34,12 +35,55 @@ func (m Move) check(from, to messages.Queue, actual *definitions.Application) er
 	if m.New != nil && m.New.QueueType() != "" && m.New.QueueType() != to.Type {
 		problems = append(problems, fmt.Errorf("%s already exists as a %s queue. Choose another name", to, to.Type))
 	}
+	problems = append(problems, m.checkRequestedArguments(actual))
 	if changes := m.behaviorChanges(from, to, actual); len(changes) > 0 && !m.AcceptChanges {
 		problems = append(problems, fmt.Errorf("messages would be treated differently than before:\n  %s\n"+
 			"Correct the arguments of %s or the patterns of your policies, or pass --accept-changes",
 			strings.Join(changes, "\n  "), m.To))
 	}
 	return errors.Join(problems...)
+}
+
+// checkRequestedArguments returns an error if the new queue exists with other arguments than the operator
+// requested. This happens when a move is interrupted, and is then run again with a corrected argument.
+func (m Move) checkRequestedArguments(actual *definitions.Application) error {
+	existing, exists := actual.Find(m.ID(m.To))
+	if m.New == nil || !exists {
+		return nil
+	}
+	var differences []string
+	for _, name := range slices.Sorted(slices.Values(m.Requested)) {
+		if name == topology.QueueTypeArgument {
+			continue // The type is checked separately.
+		}
+		found := formatArgument(existing, name)
+		requested := formatArgument(*m.New, name)
+		if found != requested {
+			differences = append(differences,
+				fmt.Sprintf("%s (existing: %s, requested: %s)", name, found, requested))
+		}
+	}
+	if len(differences) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s already exists with other arguments, which RabbitMQ cannot change:\n  %s\n"+
+		"Choose another name. If an earlier run has already moved bindings or messages to %s, move that "+
+		"queue to the new name first", existing.ID, strings.Join(differences, "\n  "), m.To)
+}
+
+// formatArgument formats an argument of a queue so that equal numbers have the same text, whether they are
+// stored as integers or as floating-point numbers.
+func formatArgument(queue definitions.Item, name string) string {
+	switch value := queue.Object("arguments")[name].(type) {
+	case nil:
+		return "not set"
+	case string:
+		return strconv.Quote(value)
+	case float64:
+		return strconv.FormatFloat(value, 'f', -1, 64)
+	default:
+		return fmt.Sprint(value)
+	}
 }
 
 func checkCapacity(from, to messages.Queue) error {

@@ -122,3 +122,30 @@ func TestSuccessorsInheritArguments(t *testing.T) {
 		"x-dead-letter-exchange": "amq.fanout", "x-delivery-limit": int64(-1),
 	}, queue.Object("arguments"))
 }
+
+// An interrupted move has already declared the new queue, so a corrected argument cannot take effect.
+func TestAnExistingQueueMustHaveTheRequestedArguments(t *testing.T) {
+	check := func(existingTTL any, requestedTTL string) error {
+		arguments := map[string]any{}
+		if existingTTL != nil {
+			arguments["x-message-ttl"] = existingTTL
+		}
+		existing := definitions.NewItem(definitions.Queue,
+			map[string]any{"vhost": "/", "name": "new", "arguments": arguments})
+		old := definitions.NewItem(definitions.Queue, map[string]any{"vhost": "/", "name": "old"})
+		overrides := map[string]string{"x-message-ttl": requestedTTL}
+		requested, _ := Successor(old, "new", topology.QuorumQueue, overrides, topology.NewestSeries)
+		move := Move{
+			VHost: "/", From: "old", To: "new", New: &requested, Requested: []string{"x-message-ttl"},
+			AcceptChanges: true,
+		}
+		actual := definitions.New(slices.Values([]definitions.Item{existing}))
+		return move.check(queueNamed("old"), queueNamed("new"), actual)
+	}
+	assert.ErrorContains(t, check(int64(3600), "3600000"), "x-message-ttl (existing: 3600, requested: 3600000)")
+	assert.ErrorContains(t, check(nil, "3600"), "existing: not set, requested: 3600")
+	assert.ErrorContains(t, check(int64(3600), ""), "existing: 3600, requested: not set")
+	assert.NoError(t, check(int64(3_600_000), "3600000"))
+	assert.NoError(t, check(float64(3_600_000), "3600000"))
+	assert.NoError(t, check(nil, ""))
+}

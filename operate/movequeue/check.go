@@ -111,6 +111,13 @@ func (m Move) behaviorChanges(from, to messages.Queue, actual *definitions.Appli
 	compare("delivery-limit", formatSetting("%d", from.DeliveryLimit), formatSetting("%d", to.DeliveryLimit))
 	compare("dead-letter-strategy", deadLetterStrategy(from), deadLetterStrategy(to))
 	compare("delayed-retry-type", cmp.Or(from.DelayedRetry, "not set"), cmp.Or(to.DelayedRetry, "not set"))
+	// A lower limit matters even if the messages fit now, because later messages can push them out.
+	if isLowerLimit(to.MaxLength, from.MaxLength) {
+		compare("max-length", formatSetting("%d", from.MaxLength), formatSetting("%d", to.MaxLength))
+	}
+	if isLowerLimit(to.MaxBytes, from.MaxBytes) {
+		compare("max-length-bytes", formatSetting("%d", from.MaxBytes), formatSetting("%d", to.MaxBytes))
+	}
 	if from.MaxLength != nil || from.MaxBytes != nil || to.MaxLength != nil || to.MaxBytes != nil {
 		compare("overflow", from.Overflow, to.Overflow)
 	}
@@ -139,6 +146,11 @@ func (m Move) behaviorChanges(from, to messages.Queue, actual *definitions.Appli
 // string stands for RabbitMQ's predeclared exchanges: the definitions omit them, so looking up their type
 // finds nothing.
 var statelessExchangeTypes = []string{"", "direct", "fanout", "topic", "headers"}
+
+// isLowerLimit reports whether limit is lower than other. A nil limit is unlimited.
+func isLowerLimit(limit, other *int64) bool {
+	return limit != nil && (other == nil || *limit < *other)
+}
 
 func deadLetterStrategy(q messages.Queue) string {
 	if q.DeadLettersAtLeastOnce {

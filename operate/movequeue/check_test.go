@@ -149,3 +149,25 @@ func TestAnExistingQueueMustHaveTheRequestedArguments(t *testing.T) {
 	assert.NoError(t, check(float64(3_600_000), "3600000"))
 	assert.NoError(t, check(nil, ""))
 }
+
+func TestALowerLengthLimitIsAChange(t *testing.T) {
+	check := func(before, after *int64, requested ...string) error {
+		from := queueNamed("old")
+		from.MaxLength = before
+		from.MaxBytes = before
+		to := queueNamed("new")
+		to.MaxLength = after
+		to.MaxBytes = after
+		move := Move{VHost: "/", From: "old", To: "new", Requested: requested}
+		return move.check(from, to, &definitions.Application{})
+	}
+	low := new(int64(10))
+	high := new(int64(1000))
+	assert.ErrorContains(t, check(high, low), "max-length is 1000 for old, but 10 for new")
+	assert.ErrorContains(t, check(high, low), "max-length-bytes is 1000 for old, but 10 for new")
+	assert.ErrorContains(t, check(nil, low), "max-length is not set for old, but 10 for new")
+	assert.NoError(t, check(high, low, "x-max-length", "x-max-length-bytes"))
+	assert.NoError(t, check(low, low))
+	assert.NoError(t, check(low, high))
+	assert.NoError(t, check(low, nil))
+}

@@ -28,6 +28,8 @@ const (
 	SafeDeliveryLimit = 1000
 	// raisedLimit is the temporary limit.
 	raisedLimit = 1_000_000
+	// defaultLimit is RabbitMQ's default delivery limit, which is the only limit that is ever raised.
+	defaultLimit = 20
 	// policyPrefix is the name prefix of the operator policies that raise a limit. The rest of the name is the
 	// creation time.
 	policyPrefix = "warren-delivery-limit-"
@@ -65,7 +67,7 @@ func (b *Broker) raiseDeliveryLimit(ctx context.Context, q Queue) (restore func(
 	// An operator policy is used because it leaves the queue's regular policy in effect.
 	err = c.QueryAnyNode(ctx, func(api *rabbithole.Client) error {
 		_, err := api.PutOperatorPolicy(q.VHost, name, rabbithole.OperatorPolicy{
-			Pattern: "^" + regexp.QuoteMeta(q.Name) + "$", ApplyTo: "queues",
+			Pattern: policyPattern(q.Name), ApplyTo: "queues",
 			Definition: rabbithole.PolicyDefinition{"delivery-limit": raisedLimit},
 		})
 		return err
@@ -114,6 +116,18 @@ func needsHigherLimit(q Queue, definition rabbitmq.Queue, series topology.Series
 
 // IsTemporaryPolicy reports whether an operator policy was created by a transfer to raise a delivery limit.
 func IsTemporaryPolicy(name string) bool { return strings.HasPrefix(name, policyPrefix) }
+
+// RegularDeliveryLimit returns the delivery limit that the queue has without the given operator policy, if
+// that is a temporary policy that has raised the limit. Otherwise, it returns the current limit.
+func (q Queue) RegularDeliveryLimit(operatorPolicy, pattern string) *int64 {
+	isRaised := q.DeliveryLimit != nil && *q.DeliveryLimit == raisedLimit
+	if isRaised && IsTemporaryPolicy(operatorPolicy) && pattern == policyPattern(q.Name) {
+		return new(int64(defaultLimit))
+	}
+	return q.DeliveryLimit
+}
+
+func policyPattern(queue string) string { return "^" + regexp.QuoteMeta(queue) + "$" }
 
 func policyName(created time.Time) string {
 	return policyPrefix + created.UTC().Format("20060102T150405.000000")

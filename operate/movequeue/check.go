@@ -108,7 +108,10 @@ func (m Move) behaviorChanges(from, to messages.Queue, actual *definitions.Appli
 	compare("dead-letter-routing-key", formatSetting("%q", from.DeadLetterRoutingKey),
 		formatSetting("%q", to.DeadLetterRoutingKey))
 	compare("message-ttl", formatSetting("%s", from.MessageTTL), formatSetting("%s", to.MessageTTL))
-	compare("delivery-limit", formatSetting("%d", from.DeliveryLimit), formatSetting("%d", to.DeliveryLimit))
+	if formatSetting("%d", from.DeliveryLimit) != formatSetting("%d", to.DeliveryLimit) {
+		compare("delivery-limit", formatSetting("%d", regularDeliveryLimit(from, actual)),
+			formatSetting("%d", regularDeliveryLimit(to, actual)))
+	}
 	compare("dead-letter-strategy", deadLetterStrategy(from), deadLetterStrategy(to))
 	compare("delayed-retry-type", cmp.Or(from.DelayedRetry, "not set"), cmp.Or(to.DelayedRetry, "not set"))
 	// A lower limit matters even if the messages fit now, because later messages can push them out.
@@ -146,6 +149,17 @@ func (m Move) behaviorChanges(from, to messages.Queue, actual *definitions.Appli
 // string stands for RabbitMQ's predeclared exchanges: the definitions omit them, so looking up their type
 // finds nothing.
 var statelessExchangeTypes = []string{"", "direct", "fanout", "topic", "headers"}
+
+// regularDeliveryLimit returns the delivery limit of a queue without the effect of a temporary operator
+// policy, which a killed command may have left behind.
+func regularDeliveryLimit(q messages.Queue, actual *definitions.Application) *int64 {
+	for _, policy := range actual.OfKind(definitions.OperatorPolicy) {
+		if policy.VHost == q.VHost {
+			q.DeliveryLimit = q.RegularDeliveryLimit(policy.Name, policy.Text("pattern"))
+		}
+	}
+	return q.DeliveryLimit
+}
 
 // isLowerLimit reports whether limit is lower than other. A nil limit is unlimited.
 func isLowerLimit(limit, other *int64) bool {

@@ -171,3 +171,25 @@ func TestALowerLengthLimitIsAChange(t *testing.T) {
 	assert.NoError(t, check(low, high))
 	assert.NoError(t, check(low, nil))
 }
+
+// A killed move leaves behind the operator policy that raised the delivery limit of the old queue.
+func TestATemporaryDeliveryLimitIsNotAChange(t *testing.T) {
+	check := func(policyName, pattern string, newLimit int64) error {
+		policy := definitions.NewItem(definitions.OperatorPolicy, map[string]any{
+			"vhost": "/", "name": policyName, "pattern": pattern,
+			"definition": map[string]any{"delivery-limit": 1_000_000},
+		})
+		from := queueNamed("old")
+		from.DeliveryLimit = new(int64(1_000_000))
+		to := queueNamed("new")
+		to.DeliveryLimit = &newLimit
+		actual := definitions.New(slices.Values([]definitions.Item{policy}))
+		return Move{VHost: "/", From: "old", To: "new"}.check(from, to, actual)
+	}
+	const temporary = "warren-delivery-limit-20260101T000000.000000"
+	assert.NoError(t, check(temporary, "^old$", 20))
+	assert.NoError(t, check(temporary, "^old$", 1_000_000))
+	assert.ErrorContains(t, check(temporary, "^old$", 5), "delivery-limit is 20 for old, but 5 for new")
+	assert.ErrorContains(t, check(temporary, "^other$", 20), "delivery-limit is 1000000 for old")
+	assert.ErrorContains(t, check("permanent", "^old$", 20), "delivery-limit is 1000000 for old")
+}

@@ -103,16 +103,31 @@ func (r *transferRun) describeDestinations(ctx context.Context, batch []*batchIt
 		if err := queues.add(ctx, r.To, item.queue); err != nil {
 			return nil, err
 		}
-		switch {
-		case queues[item.queue] == nil:
-			item.keep("%s does not exist", describeName(item.queue))
-		case queues[item.queue].Type == "other":
-			item.keep("%s has a special queue type that belongs to a plugin", describeName(item.queue))
-		case item.action != expire:
-			item.targets = []rabbitmq.QueueName{item.queue}
-		}
+		item.setDestination(queues[item.queue])
 	}
 	return queues, nil
+}
+
+// setDestination makes q the target of the message, or keeps the message in the source if q is unusable.
+// q is nil if the queue does not exist.
+func (item *batchItem) setDestination(q *Queue) {
+	if q == nil {
+		item.keep("%s does not exist", describeName(item.queue))
+		return
+	}
+	if q.Type == "other" {
+		item.keep("%s has a special queue type that belongs to a plugin", describeName(item.queue))
+		return
+	}
+	if item.action == sendBack && q.Consumers == 0 {
+		if err := q.CheckPermanent(); err != nil {
+			item.keep("%v. Start its consumers first, or choose another queue with --to", err)
+			return
+		}
+	}
+	if item.action != expire {
+		item.targets = []rabbitmq.QueueName{item.queue}
+	}
 }
 
 // route asks RabbitMQ which queues a message would reach if item.queue dead-lettered it. It does so for two

@@ -124,7 +124,8 @@ func SendTo(queue rabbitmq.QueueName, routingKeys []string) Decision {
 // SendBack is like [SendTo] for the queue that dead-lettered the message, and restores the routing keys and
 // the TTL that the message had there. Because a publisher can forge an x-death header, the transfer first
 // checks with RabbitMQ that this queue would dead-letter the message into the source queue. If not, the
-// message stays in the source.
+// message stays in the source. It also stays there if the queue has no consumers and is not permanent (see
+// [Queue.CheckPermanent]).
 func SendBack(vhost string, death Death) Decision {
 	d := SendTo(rabbitmq.QueueName{VHost: vhost, Name: death.Queue}, death.RoutingKeys)
 	if d.action == keep {

@@ -157,3 +157,25 @@ func TestTheLongestTTLThatRabbitMQAcceptsIsKept(t *testing.T) {
 
 	assert.Equal(t, new(tenYears), fields.toMessage(nil).Death.TTL)
 }
+
+func TestMessagesAreNotSentBackToAQueueThatCouldBeDeleted(t *testing.T) {
+	name := rabbitmq.QueueName{VHost: "/", Name: "work"}
+	sendBackToWork := SendBack("/", Death{Queue: "work", Reason: "rejected"})
+	decide := func(d Decision, q Queue) *batchItem {
+		item := &batchItem{Decision: d}
+		item.setDestination(&q)
+		return item
+	}
+	q := Queue{QueueName: name, Durable: true}
+	assert.Len(t, decide(sendBackToWork, q).targets, 1)
+
+	q.Expires = new(time.Minute)
+	kept := decide(sendBackToWork, q)
+	assert.Equal(t, keep, kept.action)
+	assert.Empty(t, kept.targets)
+	assert.Contains(t, kept.reason, "if it has no consumer for 1m0s")
+	assert.Len(t, decide(Enqueue(name), q).targets, 1, "a restore must still fill an expiring delay queue")
+
+	q.Consumers = 1
+	assert.Len(t, decide(sendBackToWork, q).targets, 1)
+}

@@ -310,7 +310,11 @@ func policyRequests(policy, existing definitions.Item, hasClassic bool) []reques
 	maps.DeleteFunc(definitionWithoutLimits,
 		func(key string, _ any) bool { return strings.HasPrefix(key, "max-length") })
 	hasLimits := len(definitionWithoutLimits) < len(policy.Object("definition"))
-	alreadyRejects := rejects(existing) && existing.Text("pattern") == policy.Text("pattern")
+	// With another pattern, another apply-to or a higher priority, the policy can apply to queues that do not
+	// have its overflow setting yet.
+	mayReachMoreQueues := policy.Text("pattern") != existing.Text("pattern") ||
+		policy.Text("apply-to") != existing.Text("apply-to") || policy.Priority() > existing.Priority()
+	alreadyRejects := rejects(existing) && !mayReachMoreQueues
 	if !hasClassic || !hasLimits || !rejects(policy) || alreadyRejects {
 		return requests
 	}

@@ -118,3 +118,22 @@ func TestClassicQueueGetsOverflowSettingBeforeLimit(t *testing.T) {
 	assert.Len(t, policyRequests(policy("{max-length: 9}"), definitions.Item{}, true), 1,
 		"this policy is meant to drop messages")
 }
+
+// A policy that already rejects messages can start to apply to more queues. Those queues do not have the
+// overflow setting yet, so they must get it before the limit.
+func TestPolicyThatReachesMoreQueuesSetsOverflowFirst(t *testing.T) {
+	policy := func(scope string) definitions.Item {
+		return parse(t, `policies: [{name: p, `+scope+
+			`, definition: {max-length: 9, overflow: reject-publish}}]`).Items[0]
+	}
+	existing := policy("pattern: a, apply-to: quorum_queues, priority: 1")
+	for scope, want := range map[string]int{
+		"pattern: a, apply-to: quorum_queues, priority: 1": 1,
+		"pattern: a, apply-to: quorum_queues, priority: 0": 1,
+		"pattern: a, apply-to: quorum_queues, priority: 2": 2,
+		"pattern: a, apply-to: queues, priority: 1":        2,
+		"pattern: b, apply-to: quorum_queues, priority: 1": 2,
+	} {
+		assert.Len(t, policyRequests(policy(scope), existing, true), want, scope)
+	}
+}

@@ -125,7 +125,7 @@ func declareRequests(
 	switch item.Kind {
 	case definitions.VHostLimits, definitions.UserLimits:
 		return limitRequests(item, existing)
-	case definitions.Policy:
+	case definitions.Policy, definitions.OperatorPolicy:
 		return policyRequests(item, existing, hasClassicQueues(actual, item.VHost))
 	case definitions.VHost:
 		settings = requestBody(existing) // RabbitMQ resets any property that the request omits.
@@ -293,7 +293,7 @@ func errNoPassword(user, stack string) error {
 // length limit is set.
 const overflowDelay = 5 * time.Second
 
-// policyRequests returns the requests that create or update a policy.
+// policyRequests returns the requests that create or update a policy or an operator policy.
 //
 // A classic queue applies the length limits of a new policy before its overflow setting (see
 // rabbit_amqqueue_process:process_args_policy). It would therefore drop the messages over the limit, even

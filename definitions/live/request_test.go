@@ -137,3 +137,20 @@ func TestPolicyThatReachesMoreQueuesSetsOverflowFirst(t *testing.T) {
 		assert.Len(t, policyRequests(policy(scope), existing, true), want, scope)
 	}
 }
+
+// An operator policy can set a length limit and overflow too, and a classic queue applies them in the same
+// order as those of an ordinary policy.
+func TestOperatorPolicySetsOverflowFirst(t *testing.T) {
+	actual := parse(t, `queues: [{name: q, type: classic}]`)
+	policy := parse(t, `operator_policies:
+  - {name: p, pattern: q, definition: {max-length: 9, overflow: reject-publish}}`).Items[0]
+
+	requests := declareRequests(policy, actual, "", "")
+	require.Len(t, requests, 2)
+	assert.Equal(t, map[string]any{"overflow": "reject-publish"},
+		requests[0].body.(map[string]any)["definition"])
+	assert.Equal(t, policy.Object("definition"), requests[1].body.(map[string]any)["definition"])
+	for _, r := range requests {
+		assert.Equal(t, "operator-policies/%2F/p", r.path)
+	}
+}

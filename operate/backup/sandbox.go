@@ -59,8 +59,9 @@ type replica struct {
 	// Due reports whether a message would expire before the horizon, the time by which the restored cluster
 	// will be complete. Expiring reports whether a message would expire at any time.
 	Due, Expiring bool
-	// Overflowing reports whether a length limit would drop messages.
-	Overflowing bool
+	// OverLimit reports whether the queue exceeds a length limit. DropsHead reports whether its overflow mode
+	// is drop-head.
+	OverLimit, DropsHead bool
 	// Declaration is set for a classic queue that would itself expire before the horizon. It contains the data
 	// that keepQueuesAlive needs to declare the queue again.
 	Declaration string
@@ -80,7 +81,9 @@ type replica struct {
 // needsHolding reports whether the queue would lose messages while the restored cluster starts. The
 // messages of such a queue wait in a temporary holding queue, in which nothing expires; see checkpoint.
 func (q replica) needsHolding() bool {
-	return q.Held && q.Messages > 0 && (q.Due || q.Overflowing || q.Declaration != "")
+	// A classic queue that starts drops the messages over its limit, whatever its overflow mode is.
+	overflows := q.OverLimit && (q.DropsHead || q.Type == plan.Classic)
+	return q.Held && q.Messages > 0 && (q.Due || overflows || q.Declaration != "")
 }
 
 // nonNil returns a copy of items that is encoded as a JSON array even if it is empty.

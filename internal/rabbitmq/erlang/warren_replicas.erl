@@ -141,13 +141,14 @@ outlook(quorum, Q, Horizon) ->
     #{num_messages := Messages, enqueue_message_bytes := Bytes, config := #{overflow_strategy := Overflow},
       num_discarded := Waiting, num_discard_checked_out := Sent} = Overview,
     #{due => Due, expiring => Expiring, pendingDeadLetters => Waiting + Sent, bytes => Bytes,
-      overflowing => Overflow =:= drop_head andalso exceeds_limit(Q, Messages, Bytes)};
+      overLimit => exceeds_limit(Q, Messages, Bytes), dropsHead => Overflow =:= drop_head};
 outlook(classic, Q, Horizon) ->
     [{messages, Messages}, {message_bytes, Bytes}] = rabbit_amqqueue:info(Q, [messages, message_bytes]),
     Expiry = warren_sandbox:next_expiry(amqqueue:get_pid(Q)),
     Overflow = rabbit_queue_type_util:args_policy_lookup(<<"overflow">>, fun(_, Argument) -> Argument end, Q),
     #{due => Expiry =< Horizon, expiring => Expiry =/= infinity, bytes => Bytes,
-      overflowing => lists:member(Overflow, [undefined, <<"drop-head">>]) andalso exceeds_limit(Q, Messages, Bytes),
+      overLimit => exceeds_limit(Q, Messages, Bytes),
+      dropsHead => lists:member(Overflow, [undefined, <<"drop-head">>]),
       countAtShutdown => count_at_shutdown(Q)};
 outlook(stream, Q, _) ->
     Bytes = filelib:fold_files(stream_folder(Q), "", false, fun(File, Sum) -> Sum + filelib:file_size(File) end, 0),

@@ -196,3 +196,28 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 		s.waitHealthy()
 	})
 }
+
+// A classic queue drops the messages over its length limit when it starts, even with reject-publish. A restore
+// must not let that happen to the messages in the archive.
+//
+//cluster:long
+func TestARestoreKeepsTheMessagesOverALengthLimit(t *testing.T) {
+	s := newBackupFixture(t, 3)
+	arguments := maps.Clone(classicArguments)
+	arguments["x-overflow"] = "reject-publish"
+	s.declare(0, "full", arguments)
+	s.send("full", 30, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("x")})
+	s.rabbitmqctl("set_policy", "limit", "^full$", `{"max-length": 10}`)
+	require.Equal(t, 30, s.readyCount("full"))
+	s.run(s.archiveCommand("backup", "all", "--yes")...)
+	s.destroyEverything()
+
+	s.mustFail("20 are still waiting", s.archiveCommand("restore", "all")...)
+	s.connect()
+	assert.Equal(t, 10, s.readyCount("full"))
+
+	s.rabbitmqctl("clear_policy", "limit")
+	got := s.outcomes(s.archiveCommand("restore", "all")...)
+	assert.Equal(t, map[string]outcome{"full": {saved: 30, restored: 30}}, got)
+	assert.Equal(t, 30, s.readyCount("full"))
+}

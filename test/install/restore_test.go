@@ -197,8 +197,8 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	})
 }
 
-// A classic queue drops the messages over its length limit when it starts, even with reject-publish. A restore
-// must not let that happen to the messages in the archive.
+// A classic queue drops the messages over its length limit when it starts, even with reject-publish. A
+// restore must not let that happen to the messages in the archive.
 //
 //cluster:long
 func TestARestoreKeepsTheMessagesOverALengthLimit(t *testing.T) {

@@ -170,12 +170,19 @@ const (
 	// ErlangArgsVariable contains extra arguments that RabbitMQ's start script passes to the Erlang virtual
 	// machine.
 	ErlangArgsVariable = "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"
+	// ToolArgsVariable is like ErlangArgsVariable, but applies to RabbitMQ's command-line tools.
+	ToolArgsVariable = "RABBITMQ_CTL_ERL_ARGS"
 	// ModulesVariable lists the Erlang modules of Warren that a node's agent starts in the node. It contains a
 	// JSON object that maps each module to its argument.
 	ModulesVariable = "WARREN_MODULES"
 	// LogFormatVariable sets the [LogFormat] of the agent in a container.
 	LogFormatVariable = "WARREN_LOG_FORMAT"
 )
+
+// NoBusyWaitArgs contains the flags that make the idle schedulers of an Erlang virtual machine sleep instead
+// of spinning. Spinning takes CPU time from the other containers on the machine. On a busy machine, it also
+// makes a command-line tool two to three times slower, which delays the drain of a node.
+const NoBusyWaitArgs = "+sbwt none +sbwtdcpu none +sbwtdio none"
 
 // UnreachableEngine is the placeholder address for the Docker provider of a host that does not respond. It
 // is an ssh:// address because the provider pings the engine for every other kind of address, and a failed

@@ -308,6 +308,15 @@ func TestNodesRestartWithTheEngine(t *testing.T) {
 	}
 }
 
+// The agents run RabbitMQ's command-line tools, which are slow on a busy machine if their schedulers spin.
+func TestCommandLineToolsDoNotBusyWait(t *testing.T) {
+	containers := declare(t, &enginetest.Fake{}, topology.Config{}).OfType(pulumitest.Container)
+	for _, name := range []string{"rabbit1", "rabbit1-join", "reconcile"} {
+		assert.Contains(t, pulumitest.Plain(containers[name].Inputs["envs"]),
+			"RABBITMQ_CTL_ERL_ARGS=+sbwt none +sbwtdcpu none +sbwtdio none", name)
+	}
+}
+
 // desiredStateOf returns the desired state that is passed to the agent in a container.
 func desiredStateOf(t *testing.T, container string, config topology.Config) (desired plan.Desired) {
 	t.Helper()

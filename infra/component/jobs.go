@@ -79,7 +79,7 @@ func (h *dockerHost) agentJob(
 		// The agent switches to the rabbitmq user after it has made the files readable for that user.
 		User:        pulumi.String("root"),
 		Entrypoints: pulumi.ToStringArray([]string{topology.AgentPath, "run"}),
-		Envs:        agentEnvironment(cluster, desired, render.ToolEnvironment(cluster)...),
+		Envs:        agentEnvironment(cluster, desired, topology.ToolArgsVariable, render.ToolArgs(cluster)),
 		Uploads: append(append(interNodeOptions(cluster), files...),
 			secretFile(topology.CookiePath, h.Secrets.ErlangCookie), h.agentFile()),
 		NetworksAdvanced: attachToNetwork(h.network.Name, hostname),

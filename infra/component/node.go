@@ -178,9 +178,9 @@ func (a nodeArgs) baseContainerArgs(cluster *topology.Cluster) *docker.Container
 		// The agent switches to the rabbitmq user after it has made the files readable for that user.
 		User: pulumi.String("root"),
 		Envs: agentEnvironment(cluster, desiredAtStart(cluster, a.node, a.hadData),
-			append(render.ToolEnvironment(cluster),
-				topology.ErlangArgsVariable, render.ErlangArgs(cluster),
-				topology.ModulesVariable, render.ErlangModules(cluster, a.selfTest))...),
+			topology.ToolArgsVariable, render.ToolArgs(cluster),
+			topology.ErlangArgsVariable, render.ErlangArgs(cluster),
+			topology.ModulesVariable, render.ErlangModules(cluster, a.selfTest)),
 		Uploads: append(slices.Concat(interNodeOptions(cluster), pluginFiles(cluster), customFiles(cluster)),
 			readableSecretFile(topology.RabbitMQConfPath, render.RabbitMQConf(cluster, a.node)),
 			readableSecretFile(topology.AdvancedConfigPath, render.AdvancedConfig(cluster, a.node)),

@@ -57,6 +57,7 @@ func Create(ctx context.Context, docker *engine.Client, o Options) (*Node, error
 	hostConfig.CPUShares = 256 // A cluster node has 1024 shares, so it takes priority.
 	id, remove, err := docker.RunTethered(ctx, &container.Config{
 		Image: o.Image, Hostname: o.Name, User: "root",
+		Env:    []string{topology.ToolArgsVariable + "=" + topology.NoBusyWaitArgs},
 		Labels: map[string]string{topology.LabelRole: topology.RoleTemporaryNode},
 	}, hostConfig)
 	if err != nil {

@@ -126,8 +126,9 @@ func (c *Cluster) StartNode(name string) {
 		}
 	}
 	args := []string{"--volume", c.Container(name) + "-data:" + topology.DataPath, "--stop-timeout", "180",
-		"--memory", "512m", "--restart", "unless-stopped", "--env",
-		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+sbwt none"}
+		"--memory", "512m", "--restart", "unless-stopped",
+		"--env", topology.ErlangArgsVariable + "=" + topology.NoBusyWaitArgs,
+		"--env", topology.ToolArgsVariable + "=" + topology.NoBusyWaitArgs}
 	for _, port := range []int{topology.AMQPPort, topology.ManagementPort, topology.PrometheusPort,
 		topology.DistributionPort, topology.AgentPort} {
 		args = append(args, "--publish", fmt.Sprintf("127.0.0.1::%d", port))

@@ -289,7 +289,7 @@ func (d dockerEngine) bootNode(
 			"RABBITMQ_NODENAME=" + c.Nodes[0].NodeName(),
 			"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=" + strings.TrimSpace(string(files["erlang-args"])) + " " +
 				erlang.StartupArguments(scriptPath),
-			"RABBITMQ_CTL_ERL_ARGS=" + strings.Join(render.InterNodeArgs(c), " "),
+			"RABBITMQ_CTL_ERL_ARGS=" + render.ToolArgs(c),
 		},
 	}, &container.HostConfig{ExtraHosts: peers}, upload)
 

@@ -42,9 +42,7 @@ func customOnlySettings(c *topology.Cluster) map[string]string {
 // and the settings that it needs to open its distribution sockets, which happens before it reads any
 // configuration file.
 func ErlangArgs(c *topology.Cluster) string {
-	// Make idle schedulers sleep instead of spinning. Spinning takes CPU time from the other containers on the
-	// machine, which increases latency as soon as there are more schedulers than cores.
-	args := []string{"+sbwt", "none", "+sbwtdcpu", "none", "+sbwtdio", "none"}
+	args := []string{topology.NoBusyWaitArgs}
 	d := detectionOf(c)
 	if d.UserTimeout > 0 {
 		options := fmt.Sprintf("[{raw,%d,%d,<<%d:32/native>>}]",
@@ -60,6 +58,12 @@ func ErlangArgs(c *topology.Cluster) string {
 			fmt.Sprintf("{%d,%d}", topology.FirstStreamPort-1, topology.LastStreamPort))
 	}
 	return strings.Join(append(args, InterNodeArgs(c)...), " ")
+}
+
+// ToolArgs renders [topology.ToolArgsVariable], which contains the flags for the Erlang virtual machines of
+// RabbitMQ's command-line tools.
+func ToolArgs(c *topology.Cluster) string {
+	return strings.Join(append(InterNodeArgs(c), topology.NoBusyWaitArgs), " ")
 }
 
 // ErlangModules renders [topology.ModulesVariable], which lists the Erlang modules of Warren that a node

@@ -2,7 +2,6 @@ package render
 
 import (
 	"encoding/json"
-	"strings"
 
 	"warren/topology"
 )
@@ -63,15 +62,4 @@ func InterNodeArgs(c *topology.Cluster) []string {
 		return nil
 	}
 	return []string{"-proto_dist", "inet_tls", "-ssl_dist_optfile", topology.InterNodeOptionsPath}
-}
-
-// ToolEnvironment returns the environment variable that makes RabbitMQ's command-line tools connect to the
-// nodes over TLS, as a slice of two elements: the name and the value. It returns nil if the cluster does
-// not use inter-node TLS.
-func ToolEnvironment(c *topology.Cluster) []string {
-	arguments := InterNodeArgs(c)
-	if len(arguments) == 0 {
-		return nil
-	}
-	return []string{"RABBITMQ_CTL_ERL_ARGS", strings.Join(arguments, " ")}
 }

@@ -86,7 +86,8 @@ func stopNodes(
 	m := maintenance.Maintenance{Cluster: c, Progress: progress.To(cmd.ErrOrStderr())}
 	if len(args) == 0 {
 		err := stopOptions.Confirm(fmt.Sprintf("All queues of stack %s will be unavailable. Classic queues lose "+
-			"their transient messages,\nand queues that are not durable are deleted.", c.Stack()))
+			"their transient messages\nand any messages over a length limit. Queues that are not durable are "+
+			"deleted.", c.Stack()))
 		if err != nil {
 			return maintenance.StopResult{}, err
 		}

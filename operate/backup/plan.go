@@ -183,7 +183,8 @@ func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, mustConfi
 		}
 	}
 	add("These queues are unavailable while their node is copied", p.Interrupted)
-	add("As in every restart, these classic queues lose their transient messages", durable)
+	add("As in every restart, these classic queues lose their transient messages, and any messages over a "+
+		"length limit", durable)
 	add("These queues are not durable, and are deleted with their messages", transient)
 	add("These queues are auto-delete, and are deleted with their messages if the restart closes their last "+
 		"consumer", autoDelete)

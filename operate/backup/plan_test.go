@@ -86,7 +86,7 @@ func TestConfirmationListsQueuesThatLoseDeadLetteredMessages(t *testing.T) {
 	effects, mustConfirm := s.restartEffects(p)
 	assert.True(t, mustConfirm)
 	require.Len(t, effects, 3)
-	assert.Regexp(t, `transient messages: "safe" in /\.$`, effects[0])
+	assert.Regexp(t, `transient messages, and any messages over a length limit: "safe" in /\.$`, effects[0])
 	assert.Regexp(t, `not durable.*: "work" in /\.$`, effects[1])
 	assert.Regexp(t, `dead-lettered.*: "work" in /\.$`, effects[2])
 }

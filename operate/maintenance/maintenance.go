@@ -145,8 +145,8 @@ func describeImpact(impact plan.Impact, node string) string {
 	var parts []string
 	if len(impact.Unavailable) > 0 {
 		parts = append(parts, fmt.Sprintf("These classic queues are unavailable until %s is back. They lose their "+
-			"transient messages, and messages that are routed or dead-lettered to them meanwhile are not stored:%s",
-			node, formatQueues(impact.Unavailable)))
+			"transient messages and any messages over a length limit. Messages that are routed or dead-lettered "+
+			"to them meanwhile are not stored:%s", node, formatQueues(impact.Unavailable)))
 	}
 	if len(impact.Deleted) > 0 {
 		parts = append(parts, "These classic queues are not durable, and are deleted:"+formatQueues(impact.Deleted))

@@ -19,9 +19,9 @@ import (
 	"warren/internal/progress"
 )
 
-// workers is the number of tests that run at the same time. Each has a stack to itself, and two stacks
-// saturate two cores.
-const workers = 2
+// defaultWorkers is the default for --workers. Each test has a stack to itself, and two stacks saturate two
+// cores.
+const defaultWorkers = 2
 
 // suiteOptions contains the flags of a run of the short tier or of the long suite.
 type suiteOptions struct {
@@ -36,6 +36,8 @@ type suiteOptions struct {
 	only *regexp.Regexp
 	// rerun also selects the tests that have already passed on the current code.
 	rerun bool
+	// workers is the number of tests that run at the same time.
+	workers int
 }
 
 func parseSuiteOptions(args []string) (suiteOptions, error) {
@@ -44,6 +46,7 @@ func parseSuiteOptions(args []string) (suiteOptions, error) {
 	flags.BoolVar(&options.long, "long", false, "run the long suite instead of the short tier")
 	flags.DurationVar(&options.budget, "budget", 0, "start only the tests that should finish within this time")
 	flags.BoolVar(&options.rerun, "rerun", false, "also run the tests that have passed on the current code")
+	flags.IntVar(&options.workers, "workers", defaultWorkers, "run this many tests at the same time")
 	flags.Func("only", "run only the tests whose package or name matches this `REGEXP`",
 		func(text string) error {
 			var err error
@@ -62,6 +65,9 @@ func parseSuiteOptions(args []string) (suiteOptions, error) {
 	}
 	if flags.NArg() > 0 {
 		return suiteOptions{}, fmt.Errorf("unexpected argument %s: select tests with --only", flags.Arg(0))
+	}
+	if options.workers < 1 {
+		return suiteOptions{}, errors.New("--workers must be at least 1")
 	}
 	// The results of the long suite never excuse a test from a run of the short tier.
 	options.rerun = options.rerun || !options.long
@@ -146,7 +152,7 @@ func (s *suite) run(ctx context.Context) error {
 		}
 	}
 	aloneErr := s.runConcurrently(ctx, alone, 1)
-	togetherErr := s.runConcurrently(ctx, together, workers)
+	togetherErr := s.runConcurrently(ctx, together, s.workers)
 
 	s.report.Printf("Finished after %s.", time.Since(s.started).Round(time.Second))
 	saveErr := s.save()

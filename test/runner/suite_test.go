@@ -172,6 +172,21 @@ func TestATestCanHaveTheMachineToItself(t *testing.T) {
 	})
 }
 
+func TestWorkersLimitsHowManyTestsRunAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFakeRepository(t)
+		r.onRun = func(clusterTest) { time.Sleep(time.Minute) }
+
+		start := time.Now()
+		_, err := r.runSuite(t.Context(), "--workers", "1")
+		require.NoError(t, err)
+		assert.Equal(t, 4*time.Minute, time.Since(start), "the four tests run one after another")
+	})
+
+	_, err := parseSuiteOptions([]string{"--workers", "0"})
+	assert.ErrorContains(t, err, "at least 1")
+}
+
 func TestShardsCoverEveryTestOnce(t *testing.T) {
 	r := newFakeRepository(t)
 	var all []string

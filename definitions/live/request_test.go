@@ -138,8 +138,8 @@ func TestPolicyThatReachesMoreQueuesSetsOverflowFirst(t *testing.T) {
 	}
 }
 
-// An operator policy can set a length limit and overflow too, and a classic queue applies them in the same
-// order as those of an ordinary policy.
+// An operator policy can also set a length limit and an overflow mode. As with an ordinary policy, a classic
+// queue applies the limit first.
 func TestOperatorPolicySetsOverflowFirst(t *testing.T) {
 	actual := parse(t, `queues: [{name: q, type: classic}]`)
 	policy := parse(t, `operator_policies:

@@ -48,14 +48,14 @@ func (l *ledger) record(event, id string) {
 	}
 }
 
-// count returns how many messages the broker has acknowledged, and how many of those have not been
-// received.
-func (l *ledger) count() (sent, missing int) {
+// summary returns how many messages the broker has acknowledged, and the IDs of the acknowledged messages
+// that have not been received.
+func (l *ledger) summary() (sent int, missing []string) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	for id := range l.acknowledged {
 		if !l.received[id] {
-			missing++
+			missing = append(missing, id)
 		}
 	}
 	return len(l.acknowledged), missing
@@ -96,11 +96,12 @@ func TestProtocolsSurviveANode(t *testing.T) {
 	// messages behind.
 	awaitTraffic := func() {
 		for protocol, l := range ledgers {
-			before, _ := l.count()
+			before, _ := l.summary()
 			require.NoError(t, wait.Within(t.Context(), livetest.RecoveryTimeout, time.Second, protocol+" to work",
 				func(context.Context) error {
-					if sent, missing := l.count(); sent < before+50 || missing > 25 {
-						return fmt.Errorf("%d more messages were sent, and %d have not arrived", sent-before, missing)
+					if sent, missing := l.summary(); sent < before+50 || len(missing) > 25 {
+						return fmt.Errorf("%d more messages were sent, and %d have not arrived", sent-before,
+							len(missing))
 					}
 					return nil
 				}))
@@ -118,13 +119,13 @@ func TestProtocolsSurviveANode(t *testing.T) {
 	}
 	for protocol, l := range ledgers {
 		assert.NoError(t, wait.Within(t.Context(), time.Minute, time.Second, protocol, func(context.Context) error {
-			if _, missing := l.count(); missing > 0 {
-				return fmt.Errorf("%d acknowledged messages are lost", missing)
+			if _, missing := l.summary(); len(missing) > 0 {
+				return fmt.Errorf("the acknowledged messages %v did not arrive", missing)
 			}
 			return nil
 		}))
-		sent, missing := l.count()
-		t.Logf("%s: %d acknowledged, %d lost", protocol, sent, missing)
+		sent, missing := l.summary()
+		t.Logf("%s: %d acknowledged, %d lost", protocol, sent, len(missing))
 	}
 }
 

@@ -15,6 +15,7 @@ HOST = "127.0.0.1"
 USER = os.environ["USER"]
 PASSWORD = os.environ["PASSWORD"]
 publishing = threading.Event()
+mqtt_delivered = threading.Event()
 ids = (f"{PROTOCOL}-{n}" for n in itertools.count())
 
 
@@ -43,10 +44,14 @@ def mqtt(name):
 
 
 def mqtt_consumer():
+    def on_message(_client, _userdata, message):
+        mqtt_delivered.set()
+        report("got", message.payload.decode())
+
     client = mqtt("consumer")
     client.on_connect = lambda *_: client.subscribe(PROTOCOL, qos=1)
     client.on_subscribe = lambda *_: ready.set()
-    client.on_message = lambda _, __, message: report("got", message.payload.decode())
+    client.on_message = on_message
     client.loop_forever()
 
 
@@ -61,6 +66,10 @@ def mqtt_producer():
             raise TimeoutError("no PUBACK")
 
     try:
+        # The consumer's node confirms a subscription before the other nodes have necessarily applied it. Until
+        # the producer's node has, it acknowledges messages and discards them as unroutable.
+        while not mqtt_delivered.wait(0.02):
+            send("probe")
         publish(send)
     finally:
         client.disconnect()

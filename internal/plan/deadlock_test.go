@@ -275,3 +275,76 @@ func TestStoppedNodeIsStartedByRestartingItsContainer(t *testing.T) {
 	assert.NotEmpty(t, d.Actions[0].Unmet(*serving(3), join),
 		"the node must not be restarted if it is running by then")
 }
+
+// A Raft leader keeps its role when it loses its followers. Its queue has no majority all the same, so the
+// planner must not wait for a change to the queue's replicas.
+func TestALeaderWithoutAMajorityIsNotWaitedFor(t *testing.T) {
+	followerLost := withoutData(serving(3, quorum("pair", 2, 1)), 1)
+	followerUnknown := serving(4, quorum("pair", 1, 4))
+	followerUnknown.Queues[0].Replicas[1] = plan.Replica{Node: rabbit(4)}
+	checkScenarios(t, []scenario{{
+		name:     "the only follower has lost its data",
+		state:    followerLost,
+		desired:  desiredStack(plan.ScopeDeployment, 1, 2, 3),
+		refusals: []plan.RefusalKind{plan.QueueMinorityOnRejoin},
+	}, {
+		name:     "the only follower is down and is leaving the stack",
+		state:    withNodeState(serving(4, quorum("pair", 1, 4)), plan.Down, 4),
+		desired:  desiredStack(plan.ScopeDeployment, 1, 2, 3),
+		refusals: []plan.RefusalKind{plan.QueueMinorityOnRemoval},
+	}, {
+		name:    "a follower that is only stopped is started again",
+		state:   withoutData(withNodeState(serving(5, quorum("orders", 1, 2, 3)), plan.Down, 2), 3),
+		desired: desiredStack(plan.ScopeDeployment, 1, 2, 3, 4, 5),
+		actions: []string{"cancel-reconcile", "change 2", "change 3", "change 1", "change 4", "change 5", "form"},
+	}, {
+		name:    "a follower whose state could not be read is no reason to refuse",
+		state:   followerUnknown,
+		desired: desiredStack(plan.ScopeDeployment, 1, 2, 3),
+		actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form", "delete 4"},
+	}})
+
+	d := plan.Plan(*followerLost, desiredStack(plan.ScopeDeployment, 1, 2, 3))
+	require.Len(t, d.Refusals, 1)
+	assert.Contains(t, d.Refusals[0].Text(), `docker exec warren-dev-rabbit2 rabbitmqctl eval`)
+	assert.Contains(t, d.Refusals[0].Text(), `force_shrink_member_to_current_member`)
+}
+
+// The operator runs the command that a refusal suggests, so that command must keep as many messages as
+// possible.
+func TestRefusalSuggestsTheReplicaWithTheMostMessages(t *testing.T) {
+	refusalText := func(t *testing.T, state *plan.State) string {
+		t.Helper()
+		d := plan.Plan(*state, desiredStack(plan.ScopeDeployment, 1, 2, 3, 4, 5))
+		require.NotEmpty(t, d.Refusals)
+		assert.NotContains(t, d.Refusals[0].Text(), "delete_queue")
+		return d.Refusals[0].Text()
+	}
+
+	t.Run("the leader", func(t *testing.T) {
+		orders := quorum("orders", 1, 2, 3, 4)
+		orders.Leader = rabbit(2)
+		text := refusalText(t, withoutData(serving(5, orders), 3, 4))
+		assert.Contains(t, text, "docker exec warren-dev-rabbit2 rabbitmqctl eval")
+	})
+	t.Run("the follower with the longest log", func(t *testing.T) {
+		orders := quorum("orders", 4, 3, 1, 2)
+		orders.Replicas[2].LogPosition = 10
+		orders.Replicas[3].LogPosition = 20
+		text := refusalText(t, withoutData(serving(5, orders), 3, 4))
+		assert.Contains(t, text, "docker exec warren-dev-rabbit2 rabbitmqctl eval")
+	})
+	t.Run("a replica on a node that is only stopped", func(t *testing.T) {
+		state := withNodeState(serving(5, quorum("orders", 1, 2)), plan.Down, 2)
+		text := refusalText(t, withoutData(state, 1))
+		assert.Contains(t, text, "docker exec warren-dev-rabbit2 rabbitmqctl eval")
+	})
+	t.Run("the stopped replica of a stream that has lost its leader", func(t *testing.T) {
+		events := quorum("events", 1, 2)
+		events.Type = plan.Stream
+		takeOffline(events.Replicas, 2)
+		text := refusalText(t, withoutData(serving(5, events), 1))
+		assert.Contains(t, text, "rabbitmq-streams delete_replica --vhost / -- events rabbit@rabbit1")
+		assert.NotContains(t, text, "Start RabbitMQ", "rabbit2 is running")
+	})
+}

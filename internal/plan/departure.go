@@ -74,39 +74,57 @@ func (p *planner) refuseBlockedRejoins() {
 		if n.Running() || !n.HasData.Is(false) {
 			continue
 		}
-		var leaderlessQueues []QueueID
+		refusal := Refusal{Kind: QueueMinorityOnRejoin, Rule: RuleMajority}
+		var missing []NodeName
 		for i := range e.Queues {
-			if q := &e.Queues[i]; q.Replicated() && q.HasReplicaOn(n.Name) && q.Leaderless() && !p.HalfDeleted(q) {
-				leaderlessQueues = append(leaderlessQueues, q.QueueID)
+			q := &e.Queues[i]
+			if !q.Replicated() || !q.HasReplicaOn(n.Name) || !e.isLeaderless(q) || p.HalfDeleted(q) {
+				continue
+			}
+			refusal.Queues = append(refusal.Queues, q.QueueID)
+			refusal.Survivors = append(refusal.Survivors, Survivor{Node: e.survivor(q), Type: q.Type})
+			for _, other := range q.Offline() {
+				// A stream without a leader stops its remaining replicas, although their nodes are running.
+				waitsForLeader := q.Type == Stream && e.Node(other).Running()
+				if other != n.Name && !waitsForLeader {
+					missing = append(missing, other)
+				}
 			}
 		}
-		others := slices.DeleteFunc(e.OfflineNodes(leaderlessQueues),
-			func(other NodeName) bool { return other == n.Name })
-		if len(leaderlessQueues) > 0 {
-			p.refuse(Refusal{
-				Kind: QueueMinorityOnRejoin, Rule: RuleMajority, Nodes: append([]NodeName{n.Name}, others...),
-				Queues: leaderlessQueues, Survivors: p.survivors(leaderlessQueues),
-			})
+		if len(refusal.Queues) > 0 {
+			slices.Sort(missing)
+			refusal.Nodes = append([]NodeName{n.Name}, slices.Compact(missing)...)
+			p.refuse(refusal)
 		}
 	}
 }
 
-// survivors returns a slice parallel to queues. Each element names a running node whose replica could
-// continue as the only member of that queue, or is empty if there is no such node. RabbitMQ can shrink a
-// quorum queue to a single member since 3.12 (rabbitmq-server, pull request 8322).
-func (p *planner) survivors(queues []QueueID) []NodeName {
-	nodes := make([]NodeName, len(queues))
-	for i, id := range queues {
-		q, _ := p.Queue(id)
-		for _, r := range q.Replicas {
-			series, _ := p.SeriesOf(p.Node(r.Node))
-			if q.Type == Quorum && r.Online.Is(true) && series.Compare(topology.Series{Major: 3, Minor: 12}) >= 0 {
-				nodes[i] = r.Node
-				break
-			}
+// survivor returns a node whose replica can keep the messages of a queue that has lost its majority, or an
+// empty name if there is no such node.
+//
+// For a stream, that is any running node with a replica, because RabbitMQ selects the most up-to-date
+// replica itself. For a quorum queue, it is the node of the leader, or else of the online replica with the
+// longest log. RabbitMQ can shrink a quorum queue to a single member since 3.12 (rabbitmq-server, pull
+// request 8322).
+func (e *Evaluator) survivor(q *Queue) NodeName {
+	var best Replica
+	for _, r := range q.Replicas {
+		node := e.Node(r.Node)
+		if q.Type == Stream && node.Running() {
+			return r.Node
+		}
+		series, known := e.SeriesOf(node)
+		if !r.Online.Is(true) || known && series.Compare(topology.Series{Major: 3, Minor: 12}) < 0 {
+			continue
+		}
+		if r.Node == q.Leader {
+			return r.Node
+		}
+		if best.Node == "" || r.LogPosition > best.LogPosition {
+			best = r
 		}
 	}
-	return nodes
+	return best.Node
 }
 
 // refuseUnsafeRemovals refuses to remove nodes if that would lose data or could not be completed. This
@@ -125,7 +143,7 @@ func (p *planner) refuseUnsafeRemovals(leaving []Node) {
 			case !q.Replicated() || !q.HasReplicaOn(node.Name):
 			case p.HalfDeleted(q):
 				halfDeleted = append(halfDeleted, q.QueueID)
-			case q.Leaderless():
+			case p.isLeaderless(q):
 				leaderlessQueues = append(leaderlessQueues, q.QueueID)
 			}
 		}

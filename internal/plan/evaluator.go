@@ -176,8 +176,29 @@ func (s *State) HalfDeleted(q *Queue) bool {
 	return true
 }
 
-// Leaderless reports whether the queue has no leader and cannot elect one.
-func (q *Queue) Leaderless() bool { return q.Leader == "" && !q.HasMajority() }
+// isLeaderless reports whether a queue has no working leader and cannot elect one.
+//
+// A Raft leader keeps its role when it loses its followers, although it can no longer commit anything. It
+// counts as working unless too many voters are lost, or are on nodes that are stopped or have left the
+// cluster. Any other offline replica is not counted against it, because that replica may be starting.
+func (e *Evaluator) isLeaderless(q *Queue) bool {
+	if q.Leader == "" {
+		return !q.HasMajority()
+	}
+	var count voterCount
+	for _, r := range q.Replicas {
+		if r.Voter.Is(false) {
+			continue
+		}
+		count.voters++
+		node := e.Node(r.Node)
+		isGone := r.Lost || node.stopped() || node.Member.Is(false)
+		if r.Online.Is(true) || !isGone {
+			count.available++
+		}
+	}
+	return !count.hasMajority()
+}
 
 // isAboutToStop reports whether a node is in maintenance mode. A node always enters that mode before it
 // stops, so that the other nodes can see that it is about to stop.

@@ -198,7 +198,7 @@ func (p *planner) skipIfUnhealthy(q *Queue) bool {
 		p.wait(Condition{Predicate: QueueNotElecting, Queue: q.QueueID})
 	case p.HalfDeleted(q):
 		p.notice(Refusal{Kind: HalfDeleted, Rule: RuleReplicas, Queues: []QueueID{q.QueueID}})
-	case q.Leaderless():
+	case p.isLeaderless(q):
 		p.notice(Refusal{Kind: QueueMinority, Rule: RuleReplicas, Queues: []QueueID{q.QueueID}, Nodes: q.Offline()})
 	default:
 		return false

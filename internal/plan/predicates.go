@@ -248,10 +248,7 @@ func allQueuesPredicate(f func(*Evaluator, *Queue, NodeName) bool) func(*Evaluat
 	}
 }
 
-func isStopped(e *Evaluator, c Condition) bool {
-	state := e.Node(c.Node).State
-	return state == AppStopped || state == Down
-}
+func isStopped(e *Evaluator, c Condition) bool { return e.Node(c.Node).stopped() }
 
 // ClusterHasMajority reports whether a majority of the members is running and the metadata store accepts
 // changes. If without is not empty, that node is left out of the cluster.
@@ -296,7 +293,7 @@ func keepsMajority(e *Evaluator, c Condition) bool {
 // isStuck reports whether a queue has no majority even though all the nodes with its replicas are serving.
 // Waiting does not help such a queue, and a restart does not make it worse.
 func (e *Evaluator) isStuck(q *Queue) bool {
-	return q.Leaderless() && !slices.ContainsFunc(q.Replicas, func(r Replica) bool {
+	return e.isLeaderless(q) && !slices.ContainsFunc(q.Replicas, func(r Replica) bool {
 		_, known := r.Online.Get()
 		return !known || e.Node(r.Node).State != Serving
 	})

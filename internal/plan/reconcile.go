@@ -236,7 +236,7 @@ func (p *planner) removeOrphanedReplicas() {
 	var order []NodeName
 	for i := range p.Queues {
 		q := &p.Queues[i]
-		if !q.Replicated() || p.HalfDeleted(q) || q.Leaderless() {
+		if !q.Replicated() || p.HalfDeleted(q) || p.isLeaderless(q) {
 			continue
 		}
 		for _, r := range q.Replicas {

@@ -8,6 +8,14 @@ import (
 	"warren/topology"
 )
 
+// Survivor is a replica with which a queue that has lost its majority can continue.
+type Survivor struct {
+	// Node is the replica's node. It is empty if the queue has no such replica.
+	Node NodeName `json:"node,omitempty"`
+	// Type is the type of the queue, which determines the command that saves it.
+	Type QueueType `json:"type"`
+}
+
 // Refusal explains why the planner does not make a change, and what the operator can do about it.
 // [Refusal.Text] renders it.
 type Refusal struct {
@@ -18,9 +26,9 @@ type Refusal struct {
 	// followed by the nodes that would have to be started.
 	Nodes  []NodeName `json:"nodes,omitempty"`
 	Queues []QueueID  `json:"queues,omitempty"`
-	// Survivors is parallel to Queues. For each queue that has lost its majority, it names a running node
-	// whose replica can continue as the only member. The name is empty if there is no such node.
-	Survivors []NodeName `json:"survivors,omitempty"`
+	// Survivors is parallel to Queues. For each queue that has lost its majority, it describes the replica
+	// with which the queue can continue.
+	Survivors []Survivor `json:"survivors,omitempty"`
 	// From and To are the old and new values of the refused change, such as a RabbitMQ release series or the
 	// Pulumi state that owns a volume.
 	From string `json:"from,omitempty"`
@@ -360,9 +368,14 @@ func (r Refusal) command(args ...string) string { return r.commandOn(r.CommandNo
 // commandOn returns a command line that runs rabbitmqctl in a node's container. If node is empty, it
 // returns a plain rabbitmqctl command line.
 func (r Refusal) commandOn(node NodeName, args ...string) string {
-	words := []string{"rabbitmqctl"}
+	return r.toolOn(node, "rabbitmqctl", args...)
+}
+
+// toolOn is like commandOn for any of RabbitMQ's command-line tools.
+func (r Refusal) toolOn(node NodeName, tool string, args ...string) string {
+	words := []string{tool}
 	if node != "" {
-		words = []string{"docker", "exec", r.containers(node)[0], "rabbitmqctl"}
+		words = []string{"docker", "exec", r.containers(node)[0], tool}
 	}
 	return terminal.ShellJoin(append(words, args...)...)
 }
@@ -371,24 +384,30 @@ func (r Refusal) commandOn(node NodeName, args ...string) string {
 // starts in mid-sentence, because it continues the text of QueueMinorityOnRejoin.
 func (r Refusal) salvageAdvice() string {
 	unsalvageable := Refusal{CommandNode: r.CommandNode, Stack: r.Stack}
-	var shrinkCommands []string
+	var salvageCommands []string
 	for i, q := range r.Queues {
-		if i >= len(r.Survivors) || r.Survivors[i] == "" {
+		switch {
+		case i >= len(r.Survivors) || r.Survivors[i].Node == "":
 			unsalvageable.Queues = append(unsalvageable.Queues, q)
-			continue
+		case r.Survivors[i].Type == Stream:
+			// The stream coordinator changes a stream's members, so this does not need the stream's majority.
+			salvageCommands = append(salvageCommands, r.toolOn(r.CommandNode, "rabbitmq-streams", "delete_replica",
+				"--vhost", q.VHost, "--", q.Name, string(r.firstNode())))
+		default:
+			salvageCommands = append(salvageCommands, r.commandOn(r.Survivors[i].Node, "eval", fmt.Sprintf(
+				"rabbit_quorum_queue:force_shrink_member_to_current_member(%s, %s).", erlangBinary(q.VHost),
+				erlangBinary(q.Name))))
 		}
-		shrinkCommands = append(shrinkCommands, r.commandOn(r.Survivors[i], "eval", fmt.Sprintf(
-			"rabbit_quorum_queue:force_shrink_member_to_current_member(%s, %s).", erlangBinary(q.VHost),
-			erlangBinary(q.Name))))
 	}
 	var steps []string
-	if len(shrinkCommands) > 0 {
+	if len(salvageCommands) > 0 {
 		steps = append(steps, "force the remaining replica to continue alone, which loses the messages that it "+
 			"had not received yet. When the node is back, add replicas as `warren doctor` "+
-			"suggests:"+commandLines(shrinkCommands))
+			"suggests:"+commandLines(salvageCommands))
 	}
 	if len(unsalvageable.Queues) > 0 {
-		steps = append(steps, "delete the queues that cannot be saved:"+unsalvageable.deleteCommands())
+		steps = append(steps, "delete the queues that Warren has no way to save, which also deletes their "+
+			"messages:"+unsalvageable.deleteCommands())
 	}
 	return strings.Join(steps, "\nand ")
 }

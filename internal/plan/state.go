@@ -150,6 +150,9 @@ type Node struct {
 // Running reports whether RabbitMQ is running on the node, either serving or in maintenance mode.
 func (n Node) Running() bool { return n.State == Serving || n.State == Maintenance }
 
+// stopped reports whether RabbitMQ is known to be neither running nor booting on the node.
+func (n Node) stopped() bool { return n.State == AppStopped || n.State == Down }
+
 // Metadata describes a cluster's metadata store.
 type Metadata struct {
 	// Store is "khepri" or "mnesia", or empty if it is unknown.

@@ -203,38 +203,77 @@ func testRecoverFromLastNode(t *testing.T, s *sharedStack) {
 	requireMessages(t, s.c, "saved", 1)
 }
 
-// testOneOfTwoReplicasLost replaces a node that has one of a queue's two replicas. The deployment must
-// refuse, and print the command that preserves the messages. After that command, the node rejoins and the
-// reconcile job adds the replica again.
+// testOneOfTwoReplicasLost replaces a node that has one of the two replicas of two quorum queues or streams.
+// The deployment must refuse, and print the commands that preserve the messages. After those commands, the
+// node rejoins and the reconcile job adds the replicas again.
+//
+// One queue loses its leader and the other its follower, because the two look different afterwards. A
+// remaining follower cannot win an election, whereas a remaining leader keeps its role without a majority.
 func testOneOfTwoReplicasLost(t *testing.T, s *sharedStack) {
-	const name = "pair"
-	declareQuorumQueue(t, s.c, name, 2)
-	publish(t, s.c, name)
-	q, err := s.c.Queue(t.Context(), traffic.VHost, name)
-	require.NoError(t, err)
-	lostIndex := slices.IndexFunc(s.c.Nodes(), func(n topology.NodeOutput) bool {
-		return slices.Contains(q.Members, n.NodeName)
-	})
-	// Wait until the new replicas are on disk. A node persists a new replica only after half a second.
-	require.NoError(t, wait.Sleep(t.Context(), time.Second))
-	removeNode(t, s.c, s.c.Nodes()[lostIndex])
-	_, err = s.Up(t.Context())
-	require.ErrorContains(t, err, "has lost its data and cannot rejoin the cluster")
-	// Run the first `docker exec` command that the error suggests.
-	var commands int
-	for line := range strings.Lines(err.Error()) {
-		if command := strings.TrimSpace(line); strings.HasPrefix(command, "docker exec ") {
+	for _, queueType := range []string{topology.QuorumQueue, topology.StreamQueue} {
+		queues := []string{queueType + "-loses-follower", queueType + "-loses-leader"}
+		lost := declarePair(t, s.c, queues[0], queueType, s.c.Nodes()[0])
+		declarePair(t, s.c, queues[1], queueType, lost)
+		for _, queue := range queues {
+			publish(t, s.c, queue)
+		}
+		// Wait until the new replicas are on disk. A node persists a new replica only after half a second.
+		require.NoError(t, wait.Sleep(t.Context(), time.Second))
+		removeNode(t, s.c, lost)
+
+		_, err := s.Up(t.Context())
+		require.ErrorContains(t, err, "has lost its data and cannot rejoin the cluster")
+		require.NotContains(t, err.Error(), "delete_queue")
+		commands := suggestedCommands(err)
+		require.Len(t, commands, len(queues), "commands in: %v", err)
+		for _, command := range commands {
 			output, err := s.Command(t.Context(), "sh", "-c", command).CombinedOutput()
 			require.NoError(t, err, "%s: %s", command, output)
-			commands++
-			break
+		}
+
+		s.MustUp()
+		requireHealthy(t, s.c)
+		for _, queue := range queues {
+			requireMembers(t, s.c, queue, 2)
+			requireMessages(t, s.c, queue, 1)
+			require.NoError(t, traffic.Queue{Name: queue}.Delete(t.Context(), s.c))
 		}
 	}
-	require.Equal(t, 1, commands, "commands in: %v", err)
-	s.MustUp()
-	requireHealthy(t, s.c)
-	requireMessages(t, s.c, name, 1)
-	require.NoError(t, traffic.Queue{Name: name}.Delete(t.Context(), s.c))
+}
+
+// declarePair declares a quorum queue or stream with two replicas and the given leader. It returns the node
+// that RabbitMQ has chosen for the follower.
+func declarePair(
+	t *testing.T, c *cluster.Cluster, name, queueType string, leader topology.NodeOutput,
+) topology.NodeOutput {
+	t.Helper()
+	queue := traffic.Queue{Name: name, Type: queueType, Node: leader.NodeName}
+	if queueType == topology.StreamQueue {
+		queue.Arguments = map[string]any{"x-initial-cluster-size": 2}
+	} else {
+		queue.Replicas = 2
+	}
+	require.NoError(t, queue.Declare(t.Context(), c))
+	requireMembers(t, c, name, 2)
+	q, err := c.Queue(t.Context(), traffic.VHost, name)
+	require.NoError(t, err)
+	require.Equal(t, leader.NodeName, q.Leader, "the leader of %s", name)
+	followers := slices.DeleteFunc(q.Members, func(member string) bool { return member == q.Leader })
+	follower, err := c.Node(followers[0])
+	require.NoError(t, err)
+	return follower
+}
+
+// suggestedCommands returns the distinct `docker exec` commands in an error message.
+func suggestedCommands(err error) []string {
+	var commands []string
+	for line := range strings.Lines(err.Error()) {
+		command := strings.TrimSpace(line)
+		if strings.HasPrefix(command, "docker exec ") && !slices.Contains(commands, command) {
+			commands = append(commands, command)
+		}
+	}
+	return commands
 }
 
 // testDowngradeWithoutLabels checks that a downgrade is refused even if the nodes' containers have been

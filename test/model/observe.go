@@ -140,8 +140,8 @@ func (q *queue) observe() plan.Queue {
 	observed := plan.Queue{QueueID: q.id, Type: q.kind, Durable: true, Exclusive: q.exclusive,
 		RequestedReplicas: q.requestedReplicas}
 	observed.Replicas = make([]plan.Replica, 0, len(q.replicas))
-	hasLeader := q.hasLeader()
-	if hasLeader && q.replicated() {
+	// As in RabbitMQ, a leader that has lost its majority still reports itself as the leader.
+	if q.replicated() && q.leaderIsOnline() {
 		observed.Leader = q.leader.name
 	}
 	for _, r := range q.replicas {
@@ -149,7 +149,7 @@ func (q *queue) observe() plan.Queue {
 		switch {
 		case !q.replicated():
 			p.CaughtUp = p.Online
-		case hasLeader:
+		case observed.Leader != "":
 			p.CaughtUp = plan.Known(q.caughtUp(r))
 			p.Lost = r.node.up() && !r.hasData(q)
 		}

@@ -68,11 +68,16 @@ func (q *queue) filterOnline(replicas []*replica) (up []*replica) {
 
 // hasLeader reports whether the queue has a leader that can commit entries.
 func (q *queue) hasLeader() bool {
+	return q.leaderIsOnline() && isMajority(len(q.filterOnline(q.voters())), len(q.voters()))
+}
+
+// leaderIsOnline reports whether the most recently elected leader is online, with or without a majority.
+func (q *queue) leaderIsOnline() bool {
 	if q.halfDeleted || q.leader == nil {
 		return false
 	}
 	leader := q.replicaOn(q.leader)
-	return leader != nil && leader.online(q) && isMajority(len(q.filterOnline(q.voters())), len(q.voters()))
+	return leader != nil && leader.online(q)
 }
 
 // isMajority reports whether n is a majority of total.

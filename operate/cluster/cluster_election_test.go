@@ -51,6 +51,49 @@ func TestFollowersCallElectionsAtOnce(t *testing.T) {
 	assert.Empty(t, killLeader(t, c, victim, queueCount))
 }
 
+// TestIdleFollowersForwardRequestsAfterAPause pauses a node until the other nodes have disconnected from it.
+// The queues are idle, so their leader sends nothing to the node's followers when it is back. Those followers
+// must nevertheless forward requests to the leader again.
+//
+//cluster:shared
+func TestIdleFollowersForwardRequestsAfterAPause(t *testing.T) {
+	c := livetest.Open(t)
+	leader, follower := c.Nodes()[0], c.Nodes()[2]
+	// Whether a follower is affected depends on its random election timer, so the test needs several queues.
+	const queueCount = 12
+	for i := range queueCount {
+		q := traffic.Queue{Name: fmt.Sprintf("warren-test-idle-%d", i), Type: "quorum", Replicas: 3,
+			Node: leader.NodeName}
+		require.NoError(t, q.Declare(t.Context(), c))
+		defer func() { assert.NoError(t, q.Delete(context.Background(), c)) }()
+	}
+	livetest.WaitHealthy(t, c)
+
+	// awaitTrue waits until an Erlang expression is true on a node.
+	awaitTrue := func(node topology.NodeOutput, goal, expression string) error {
+		return wait.Within(t.Context(), time.Minute, time.Second, goal, func(ctx context.Context) error {
+			output, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval", expression)
+			if err != nil {
+				return err
+			}
+			if output != "true" {
+				return fmt.Errorf("%s reports %s", node.Name, output)
+			}
+			return nil
+		})
+	}
+	require.NoError(t, c.Pause(t.Context(), follower.Container))
+	assert.NoError(t, awaitTrue(leader, "the paused node to be disconnected",
+		fmt.Sprintf("not lists:member('%s', nodes()).", follower.NodeName)))
+	require.NoError(t, c.Unpause(t.Context(), follower.Container))
+	livetest.WaitHealthy(t, c)
+
+	// Only a leader answers ra:members. The request does not make the leader send anything to its followers.
+	assert.NoError(t, awaitTrue(follower, "all followers to forward a request",
+		"lists:all(fun({Group, _, _}) -> element(1, ra:members({Group, node()}, 2000)) =:= ok end, "+
+			"ets:tab2list(ra_leaderboard))."))
+}
+
 // A node dies while its consumers hold unacknowledged messages. Other consumers must receive those messages
 // before the node returns. The test has three queues with one message each. As a control, one of them is
 // configured to wait 45 seconds for a disconnected consumer, almost as long as RabbitMQ 4.3 does by

@@ -12,6 +12,9 @@
 %% node only starts an election for its own member, only if it has lost the leader itself, and only for a
 %% limited number of groups at a time. The voting itself is left to Raft.
 %%
+%% If the leader's node comes back before an election has started, the module makes sure that the followers
+%% forward requests to that leader again.
+%%
 %% Each node starts this module after booting, unless the module has failed the self-test. Without it,
 %% failover takes as long as Raft's timers.
 -module(prompt_election).
@@ -47,9 +50,15 @@ loop([{Rank, Group, Gone} | Waiting], Running) when Running < ?AT_ONCE ->
     loop(Waiting, Running + 1);
 loop(Waiting, Running) ->
     receive
-        {nodedown, Node} -> loop(Waiting ++ orphans(Node), Running);
-        {'DOWN', _, process, _, _} -> loop(Waiting, Running - 1);
-        _ -> loop(Waiting, Running)
+        {nodedown, Node} ->
+            loop(Waiting ++ orphans(Node), Running);
+        {nodeup, Node} ->
+            spawn(fun() -> resume_following(Node) end),
+            loop(Waiting, Running);
+        {'DOWN', _, process, _, _} ->
+            loop(Waiting, Running - 1);
+        _ ->
+            loop(Waiting, Running)
     end.
 
 %% orphans returns the groups whose leader was on the node Gone, sorted so that the groups in which this
@@ -79,6 +88,19 @@ orphans(Gone) ->
 defer(Member, Gone) ->
     Member ! {node_event, Gone, up},
     Member ! {node_event, Gone, down}.
+
+%% resume_following makes this node's followers monitor their leaders on the node Back again.
+%%
+%% A follower drops that monitor when the connection is lost, and cancels its election timer when the node is
+%% back. Until it processes its next Raft message, it holds all requests instead of forwarding them. The
+%% leader of an idle group sends no messages, so a node that joins through this node, for example, would wait
+%% indefinitely. Any request that the follower does not know has the same effect as a Raft message. If the
+%% leader no longer exists, the new monitor reports that, and the follower starts an election.
+resume_following(Back) ->
+    [remind({Group, node()}) || {Group, {_, Node}, _} <- groups(), Node =:= Back].
+
+remind(Follower) ->
+    gen_statem:send_request(Follower, warren_resume_following).
 
 %% rank returns the number of members whose turn comes before this node's. The order differs between groups,
 %% so that no single node gets all the leaders.
@@ -169,6 +191,8 @@ self_test(#{quorum := #{<<"vhost">> := VHost, <<"name">> := Name}}) ->
     Absent = 'rabbit@absent',
     Machine = {simple, fun(_, State) -> State end, none},
     ok = ra:start_server(quorum_queues, warren_follower, Follower, Machine, [Follower, {warren_follower, Absent}]),
+    {pong, follower} = ping(Follower),
+    _ = remind(Follower),
     {pong, follower} = ping(Follower),
     defer(Follower, Absent),
     _ = gen_statem:send_request(Follower, election_timeout),

@@ -185,18 +185,11 @@ func (e *Evaluator) isLeaderless(q *Queue) bool {
 	if q.Leader == "" {
 		return !q.HasMajority()
 	}
-	var count voterCount
-	for _, r := range q.Replicas {
-		if r.Voter.Is(false) {
-			continue
-		}
-		count.voters++
+	count := q.countVotersFunc(func(r Replica) bool {
 		node := e.Node(r.Node)
 		isGone := r.Lost || node.stopped() || node.Member.Is(false)
-		if r.Online.Is(true) || !isGone {
-			count.available++
-		}
-	}
+		return r.Online.Is(true) || !isGone
+	})
 	return !count.hasMajority()
 }
 

@@ -30,13 +30,18 @@ type voterCount struct {
 // countVoters counts the voters of the group. Replicas on excluded nodes still count as voters, but not as
 // available.
 func (g Group) countVoters(excluded func(NodeName) bool) voterCount {
+	return g.countVotersFunc(func(r Replica) bool { return r.Available() && !excluded(r.Node) })
+}
+
+// countVotersFunc counts the voters of the group, and uses isAvailable to decide which of them are available.
+func (g Group) countVotersFunc(isAvailable func(Replica) bool) voterCount {
 	var c voterCount
 	for _, r := range g.Replicas {
 		if r.Voter.Is(false) {
 			continue
 		}
 		c.voters++
-		if r.Available() && !excluded(r.Node) {
+		if isAvailable(r) {
 			c.available++
 		}
 	}
@@ -84,17 +89,7 @@ func (g Group) withRecovered(recovered map[NodeName]bool) Group {
 // countOnlineVoters counts the voters of the group, and treats an online voter as available even if it has
 // not caught up.
 func (g Group) countOnlineVoters() voterCount {
-	var c voterCount
-	for _, r := range g.Replicas {
-		if r.Voter.Is(false) {
-			continue
-		}
-		c.voters++
-		if r.Online.Is(true) {
-			c.available++
-		}
-	}
-	return c
+	return g.countVotersFunc(func(r Replica) bool { return r.Online.Is(true) })
 }
 
 // HasMajority reports whether a majority of the voters is online. A replica counts as a voter unless it is

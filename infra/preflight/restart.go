@@ -33,8 +33,10 @@ func (s *LiveState) AwaitSafeToStop(
 	desired := Desired(cluster, "", "")
 	s.addHostChanges(cluster, &desired)
 	cameUp := false
+	self := plan.NodeName(n.NodeName())
 	err := observe.Turn{
-		Action: group.Action.ForNode(plan.NodeName(n.NodeName())), Desired: desired,
+		Node: self, Evaluate: docker.On(n.Host).Evaluator(cluster.ContainerName(n)),
+		Action: group.Action.ForNode(self), Desired: desired,
 		Observe: func(ctx context.Context) (plan.State, error) {
 			current, err := observeFrom(ctx, docker, cluster, n.Name, s.Last, s.Unreachable)
 			if err != nil {
@@ -54,6 +56,10 @@ func (s *LiveState) AwaitSafeToStop(
 	if notSafe, ok := errors.AsType[observe.NotSafeError](err); ok {
 		return fmt.Errorf("%s was not restarted: %w. Run `warren doctor` to see what is wrong and fix it. Then "+
 			"run `pulumi up` again; it resumes from here", n.Name, notSafe)
+	}
+	if overLimit, ok := errors.AsType[observe.OverLimitError](err); ok {
+		return fmt.Errorf("%s was not restarted: %w. Then run `pulumi up` again; it resumes from here", n.Name,
+			overLimit)
 	}
 	return err
 }

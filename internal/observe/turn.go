@@ -2,10 +2,14 @@ package observe
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"warren/internal/plan"
+	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 )
 
@@ -13,9 +17,15 @@ import (
 // unmet conditions changes to one that has not been seen before.
 const turnStallTimeout = 2 * time.Minute
 
+// lengthCheckTimeout limits a single query for the queues that are over their length limit.
+const lengthCheckTimeout = time.Minute
+
 // Turn describes a wait for a node's turn to stop, which comes when the cluster can safely do without the
 // node. Rolling restarts, backups and maintenance all use it.
 type Turn struct {
+	// Node is the node that is about to stop, and Evaluate evaluates Erlang code on that node.
+	Node     plan.NodeName
+	Evaluate erlang.Evaluator
 	// Action is the planner's action that stops the node. Desired is the desired state of the cluster, which
 	// is needed to check the action's preconditions.
 	Action  plan.Action
@@ -39,22 +49,76 @@ func (e NotSafeError) Error() string {
 	return "that is not safe until " + strings.Join(texts, " and ")
 }
 
-// Await waits until the node can be stopped, for as long as the cluster is making progress. If it gives up
-// while the action's preconditions are unmet, the error wraps a [NotSafeError].
+// OverLimitError lists the classic queues that would drop messages if their node restarted, although their
+// overflow mode is reject-publish. A queue can exceed its length limit if it has unacknowledged messages, or
+// if the limit was set when the queue was already longer.
+type OverLimitError []plan.QueueID
+
+func (e OverLimitError) Error() string {
+	return "when its node restarts, a classic queue drops the messages over its length limit, even with " +
+		"reject-publish. These queues are over their limit: " + plan.QueueList(e) + ". Pause their publishers " +
+		"until the ready and unacknowledged messages together fit within the limit. If the limit comes from a " +
+		"policy, you can raise it with `warren declare` or `rabbitmqctl set_policy` instead"
+}
+
+// Await waits until the node can be stopped, for as long as the cluster is making progress. If it gives up,
+// the error explains what the operator can do. The error wraps a [NotSafeError] if the action's preconditions
+// are unmet, and is an [OverLimitError] if a restart would drop messages.
 func (t Turn) Await(ctx context.Context) error {
-	return wait.WhileProgressing(ctx, turnStallTimeout, time.Second, "its turn",
-		func(ctx context.Context) error {
-			state, err := t.Observe(ctx)
-			if err != nil {
-				return err
-			}
-			if unmet := NotSafeError(t.Action.Unmet(state, t.Desired)); len(unmet) > 0 {
-				// The text of the unmet conditions identifies the stage of the wait, so a new text counts as progress.
-				return wait.AtStage(unmet.Error(), unmet)
-			}
-			if t.Ready == nil {
-				return nil
-			}
-			return t.Ready(ctx, state)
-		})
+	err := wait.WhileProgressing(ctx, turnStallTimeout, time.Second, "its turn", t.check)
+	if overLimit, ok := errors.AsType[OverLimitError](err); ok && ctx.Err() == nil {
+		return overLimit
+	}
+	if err != nil {
+		return fmt.Errorf("%w. Run `warren doctor` to see what is wrong", err)
+	}
+	return nil
+}
+
+// check returns an error if the node cannot be stopped at present.
+func (t Turn) check(ctx context.Context) error {
+	state, err := t.Observe(ctx)
+	if err != nil {
+		return err
+	}
+	if unmet := NotSafeError(t.Action.Unmet(state, t.Desired)); len(unmet) > 0 {
+		// The text of the unmet conditions identifies the stage of the wait, so a new text counts as progress.
+		return wait.AtStage(unmet.Error(), unmet)
+	}
+	if err := t.checkLengthLimits(ctx, state); err != nil {
+		return err
+	}
+	if t.Ready == nil {
+		return nil
+	}
+	return t.Ready(ctx, state)
+}
+
+// checkLengthLimits returns an [OverLimitError] if a restart of the node would drop messages. It queries the
+// node itself, because the observed state contains no message counts, and the counts of the management API
+// are several seconds old.
+func (t Turn) checkLengthLimits(ctx context.Context, state plan.State) error {
+	node, _ := state.Node(t.Node)
+	mayBeRunning := node.Running() || node.State == plan.StateUnknown
+	hasClassicQueue := slices.ContainsFunc(state.Queues, func(q plan.Queue) bool {
+		return q.Type == plan.Classic && q.Durable && q.HasReplicaOn(t.Node)
+	})
+	if !mayBeRunning || !hasClassicQueue {
+		return nil
+	}
+	var queues []plan.QueueID
+	err := wait.WithTimeout(ctx, lengthCheckTimeout, func(ctx context.Context) error {
+		return erlang.Node("queues_over_limit", nil).Run(ctx, t.Evaluate, &queues)
+	})
+	if err != nil && !node.Running() {
+		// The node has responded neither to the observer nor to this query. Only a restart can repair it.
+		return ctx.Err()
+	}
+	if err != nil {
+		return fmt.Errorf("checking the length limits of classic queues: %w", err)
+	}
+	if len(queues) > 0 {
+		return wait.AtStage(len(queues), OverLimitError(queues))
+	}
+	return nil
 }

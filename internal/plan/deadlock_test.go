@@ -89,6 +89,14 @@ func TestInterruptedFirstDeploymentResumes(t *testing.T) {
 		waiting: []string{"rabbit@rabbit2 serves clients"},
 		notices: []plan.RefusalKind{plan.BootstrapOverData},
 	}})
+	firstBoot := withoutData(withAllStopped(serving(2)), 1)
+	nodeOf(firstBoot, 2).State = plan.Starting
+	nodeOf(firstBoot, 2).ClusterID = plan.Maybe[string]{}
+	checkScenarios(t, []scenario{{
+		name: "no notice for a node that is booting for the first time", state: firstBoot,
+		desired: withSelf(desiredStack(plan.ScopeJoin, 1, 2), 2),
+		waiting: []string{"rabbit@rabbit2 serves clients"},
+	}})
 	// An interrupted destroy has deleted the other member.
 	running := withoutData(serving(2), 1)
 	nodeOf(running, 2).Member = plan.Maybe[bool]{}

@@ -47,6 +47,8 @@ func (p *planner) noticeMajorityLost() {
 	empty := 0
 	for _, want := range p.Desired.Nodes {
 		switch n := p.Node(want.Name); {
+		case n.State == Starting && n.HasData.Is(true) && n.ClusterID.Or("") == "":
+			// The node is booting for the first time. Its data does not belong to a cluster yet.
 		case n.HasData.Is(true):
 			withData = append(withData, n.Name)
 		case n.HasData.Is(false):

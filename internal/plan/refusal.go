@@ -116,7 +116,7 @@ const (
 func (r Refusal) Text() string {
 	render, known := refusalTexts[r.Kind]
 	if !known {
-		return fmt.Sprintf("%s: %s %s", r.Kind, joinWithAnd(r.Nodes), queueList(r.Queues))
+		return fmt.Sprintf("%s: %s %s", r.Kind, joinWithAnd(r.Nodes), QueueList(r.Queues))
 	}
 	return render(r)
 }
@@ -160,7 +160,7 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 		return fmt.Sprintf("%s cannot leave the cluster: it has a replica of %s, and most of the other replicas "+
 			"are offline, so the messages cannot be copied. Start the missing nodes (%s), or put this node back "+
 			"into warren:nodes.",
-			r.firstNode(), queueList(r.Queues), joinWithAnd(r.Nodes[1:]))
+			r.firstNode(), QueueList(r.Queues), joinWithAnd(r.Nodes[1:]))
 	},
 	QueueMinorityOnRejoin: func(r Refusal) string {
 		advice := "Only its old volume can restore the majority. If that volume is"
@@ -171,26 +171,26 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 		return fmt.Sprintf("%s has lost its data and cannot rejoin the cluster: it is a voter in %s, which "+
 			"currently has no majority. If half of the nodes or more have lost their data, run `warren recover "+
 			"--stack %s` and ignore the rest of this message.\n%s permanently lost, %s",
-			r.firstNode(), queueList(r.Queues), r.Stack, advice, r.salvageAdvice())
+			r.firstNode(), QueueList(r.Queues), r.Stack, advice, r.salvageAdvice())
 	},
 	HalfDeletedOnRemoval: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: %s %s half deleted and %s no leader. If you meant to "+
 			"delete %s, finish the deletion:%s",
-			joinWithAnd(r.Nodes), queueList(r.Queues), plural(len(r.Queues), "is", "are"),
+			joinWithAnd(r.Nodes), QueueList(r.Queues), plural(len(r.Queues), "is", "are"),
 			plural(len(r.Queues), "has", "have"), plural(len(r.Queues), "it", "them"), r.deleteCommands())
 	},
 	DurableQueuesOnRemoval: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: it has the only copy of %s. Warren does not move or "+
 			"delete durable queues. Move %s, or delete the queues that you do not need. These commands delete a "+
 			"queue only if it is empty and unused:%s",
-			joinWithAnd(r.Nodes), queueList(r.Queues), plural(len(r.Queues), "it", "them"),
+			joinWithAnd(r.Nodes), QueueList(r.Queues), plural(len(r.Queues), "it", "them"),
 			r.deleteCommands("--if-empty", "--if-unused"))
 	},
 	DurableQueuesOnDownNode: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: it has the only copy of %s, and it is down, so Warren "+
 			"cannot check for messages. Start the node, or put it back into warren:nodes. Only if its data is "+
 			"permanently lost, remove it from the cluster together with %s: %s",
-			joinWithAnd(r.Nodes), queueList(r.Queues),
+			joinWithAnd(r.Nodes), QueueList(r.Queues),
 			plural(len(r.Queues), "that queue", "those queues"),
 			r.command("forget_cluster_node", string(r.firstNode())))
 	},
@@ -289,7 +289,7 @@ so a rolling restart cannot apply this change. Either
 		return fmt.Sprintf("%s cannot move to another host: it has the only copy of %s, whose messages would be "+
 			"deleted with the old container. Move %s, or delete the queues that you do not need. These commands "+
 			"delete a queue only if it is empty and unused:%s",
-			joinWithAnd(r.Nodes), queueList(r.Queues), plural(len(r.Queues), "it", "them"),
+			joinWithAnd(r.Nodes), QueueList(r.Queues), plural(len(r.Queues), "it", "them"),
 			r.deleteCommands("--if-empty", "--if-unused"))
 	},
 	RunsElsewhere: func(r Refusal) string {
@@ -302,17 +302,17 @@ so a rolling restart cannot apply this change. Either
 		return fmt.Sprintf("The deletion of %s was interrupted: its nodes are running, but none of its replicas "+
 			"is. The deployment continues without waiting for the queue. If you meant to delete it, finish the "+
 			"deletion:%s",
-			queueList(r.Queues), r.deleteCommands())
+			QueueList(r.Queues), r.deleteCommands())
 	},
 	ReplicaPostponed: func(r Refusal) string {
 		return fmt.Sprintf("%s gets its replica of %s back later, when the other replicas are healthy. The "+
 			"missing replica is recorded in the cluster.",
-			joinWithAnd(r.Nodes), queueList(r.Queues))
+			joinWithAnd(r.Nodes), QueueList(r.Queues))
 	},
 	QueueMinority: func(r Refusal) string {
 		return fmt.Sprintf("Most replicas of %s are offline (%s), so it accepts no messages and its replicas "+
 			"cannot be changed. The deployment continues without waiting for the queue.",
-			queueList(r.Queues), joinWithAnd(r.Nodes))
+			QueueList(r.Queues), joinWithAnd(r.Nodes))
 	},
 }
 

@@ -166,8 +166,8 @@ func joinWithAnd[T any](items []T) string {
 // cluster.
 const maxListed = 10
 
-// queueList formats the names of up to maxListed queues, followed by the number of omitted queues.
-func queueList(queues []QueueID) string {
+// QueueList formats the names of up to maxListed queues, followed by the number of omitted queues.
+func QueueList(queues []QueueID) string {
 	if len(queues) <= maxListed {
 		return joinWithAnd(queues)
 	}

@@ -279,13 +279,12 @@ func (d *draft) saveNode(
 	turn.Go(func() error { return d.awaitTurn(ctx, c, node, state, p) })
 	volume, openErr := openVolume(ctx, c, node, inspectedBefore)
 	turnErr := turn.Wait()
-	const notStopped = "%s was not stopped: %w. Run `warren doctor` to see what is wrong"
 	if openErr != nil {
-		return fmt.Errorf(notStopped, name, openErr)
+		return fmt.Errorf("%s was not stopped: %w. Run `warren doctor` to see what is wrong", name, openErr)
 	}
 	defer func() { err = errors.Join(err, volume.Close()) }()
 	if turnErr != nil {
-		return fmt.Errorf(notStopped, name, turnErr)
+		return fmt.Errorf("%s was not stopped: %w", name, turnErr)
 	}
 
 	// Flushing detects a full disk or a closed pipe before the node is stopped.
@@ -381,8 +380,10 @@ func (d *draft) awaitTurn(
 		d.Queues = append(d.Queues, queues...)
 		return nil
 	}
-	turn := observe.Turn{Action: plan.StopForBackup(self), Desired: c.Desired(), Observe: observeCluster,
-		Ready: checkHasMessages}
+	turn := observe.Turn{
+		Node: self, Evaluate: c.DockerOn(node.Host).Evaluator(node.Container),
+		Action: plan.StopForBackup(self), Desired: c.Desired(), Observe: observeCluster, Ready: checkHasMessages,
+	}
 	return turn.Await(ctx)
 }
 

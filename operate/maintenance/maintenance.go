@@ -102,15 +102,17 @@ func (m Maintenance) awaitSafeToStop(
 		}
 		return state, nil
 	}
-	turn := observe.Turn{Action: plan.StopForMaintenance(self), Desired: m.Cluster.Desired(),
-		Observe: observeImpact}
+	turn := observe.Turn{
+		Node: self, Evaluate: m.Cluster.DockerOn(node.Host).Evaluator(node.Container),
+		Action: plan.StopForMaintenance(self), Desired: m.Cluster.Desired(), Observe: observeImpact,
+	}
 	m.Progress.Printf("Waiting until the cluster can spare %s.", node.Name)
 	err := turn.Await(ctx)
 	if unsafeErr, ok := errors.AsType[unsafeStopError](err); ok {
 		return impact, unsafeErr
 	}
 	if err != nil {
-		return impact, fmt.Errorf("%w. Run `warren doctor` to see what is wrong", err)
+		return impact, err
 	}
 	question := describeImpact(impact, node.Name)
 	if question == "" {

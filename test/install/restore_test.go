@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -197,27 +198,72 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	})
 }
 
-// A classic queue drops the messages over its length limit when it starts, even with reject-publish. A
-// restore must not let that happen to the messages in the archive.
+// setLimitWhenDrained is an Erlang expression that limits the queue "full" to 10 messages as soon as the node
+// is drained. That is after a backup has checked the queue's length, and before the node stops.
+const setLimitWhenDrained = `spawn(fun Await() ->
+    case rabbit_maintenance:is_being_drained_local_read(node()) of
+        false -> timer:sleep(5), Await();
+        true -> rabbit_policy:set(<<"/">>, <<"limit">>, <<"^full$">>, [{<<"max-length">>, 10}], 0, <<"all">>,
+                                  <<"test">>)
+    end
+end).`
+
+// A classic queue drops the messages over its length limit when it starts, even with reject-publish. No
+// command may restart the node of such a queue, and a restore must keep all messages of the archive.
 //
 //cluster:long
-func TestARestoreKeepsTheMessagesOverALengthLimit(t *testing.T) {
+func TestMessagesOverALengthLimitAreKept(t *testing.T) {
+	const refusal = `These queues are over their limit: "full" in virtual host "/".`
 	s := newBackupFixture(t, 3)
 	arguments := maps.Clone(classicArguments)
 	arguments["x-overflow"] = "reject-publish"
 	s.declare(0, "full", arguments)
 	s.send("full", 30, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("x")})
-	s.rabbitmqctl("set_policy", "limit", "^full$", `{"max-length": 10}`)
-	require.Equal(t, 30, s.readyCount("full"))
-	s.run(s.archiveCommand("backup", "all", "--yes")...)
-	s.destroyEverything()
 
-	s.mustFail("20 are still waiting", s.archiveCommand("restore", "all")...)
-	s.connect()
-	assert.Equal(t, 10, s.readyCount("full"))
+	s.step("a stop and a backup refuse because of unacknowledged messages", func() {
+		release := s.holdUnacknowledged(1, "full", 5)
+		defer release()
+		s.rabbitmqctl("set_policy", "limit", "^full$", `{"max-length": 25}`)
+		commands := [][]string{
+			{"warren", "stop", "rabbit1", "--yes"},
+			s.archiveCommand("backup", "refused", "--yes"),
+		}
+		// Each command waits for two minutes before it gives up, so they run at the same time.
+		var running sync.WaitGroup
+		for _, command := range commands {
+			running.Go(func() {
+				output, err := s.try(command...)
+				assert.Error(s.t, err, output)
+				assert.Contains(s.t, output, refusal)
+			})
+		}
+		running.Wait()
+	})
 
-	s.rabbitmqctl("clear_policy", "limit")
-	got := s.outcomes(s.archiveCommand("restore", "all")...)
-	assert.Equal(t, map[string]outcome{"full": {saved: 30, restored: 30}}, got)
-	assert.Equal(t, 30, s.readyCount("full"))
+	s.step("a rolling restart refuses until the queue fits within its limit", func() {
+		s.rabbitmqctl("set_policy", "limit", "^full$", `{"max-length-bytes": 29}`)
+		s.run("warren", "pulumi", "config", "set", "warren:heartbeatSeconds", "45")
+		s.mustFail(refusal, "warren", "up")
+		require.Equal(s.t, 30, s.readyCount("full"))
+
+		s.rabbitmqctl("set_policy", "limit", "^full$", `{"max-length": 30, "max-length-bytes": 30}`)
+		s.run("warren", "up")
+		s.connect()
+		assert.Equal(s.t, 30, s.readyCount("full"))
+	})
+
+	s.step("a restore keeps the messages of a queue that exceeded its limit during the backup", func() {
+		s.rabbitmqctl("eval", setLimitWhenDrained)
+		s.run(s.archiveCommand("backup", "all", "--yes")...)
+		s.destroyEverything()
+
+		s.mustFail("20 are still waiting", s.archiveCommand("restore", "all")...)
+		s.connect()
+		assert.Equal(s.t, 10, s.readyCount("full"))
+
+		s.rabbitmqctl("clear_policy", "limit")
+		got := s.outcomes(s.archiveCommand("restore", "all")...)
+		assert.Equal(s.t, map[string]outcome{"full": {saved: 30, restored: 30}}, got)
+		assert.Equal(s.t, 30, s.readyCount("full"))
+	})
 }

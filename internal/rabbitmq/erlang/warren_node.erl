@@ -3,8 +3,8 @@
 -module(warren_node).
 
 -export([app_state/1, in_maintenance/1, report/1, max_message_size/1, set_address/1, forget_certificates/1,
-         quorum_groups/1, streams/1, add_replica/1, remove_replica/1, transfer_leadership/1, write_missing_plugins/1,
-         self_test/1]).
+         queues_over_limit/1, quorum_groups/1, streams/1, add_replica/1, remove_replica/1, transfer_leadership/1,
+         write_missing_plugins/1, self_test/1]).
 
 %% These modules and functions only exist in some series, so the self-test does not require them.
 -series_specific([{ra, key_metrics, 1}, {rabbit_quorum_queue, add_member, 4}, {rabbit_quorum_queue, add_member, 5},
@@ -91,6 +91,32 @@ configured_backends() ->
     catch
         _:_ -> []
     end.
+
+%% queues_over_limit returns the node's durable classic queues that are meant to reject new messages when
+%% they are full, and contain more persistent messages than their length limit allows. Unacknowledged
+%% messages are included, because a restart requeues them. When such a queue starts, it applies its limit
+%% before its overflow mode (rabbit_amqqueue_process:process_args_policy/1), and drops its oldest messages.
+queues_over_limit(_) ->
+    [name(Queue)
+     || Queue <- queues(rabbit_classic_queue),
+        amqqueue:qnode(Queue) =:= node(),
+        amqqueue:is_durable(Queue),
+        not rabbit_amqqueue:is_exclusive(Queue),
+        rejects_when_full(Queue),
+        exceeds_limit(Queue)].
+
+rejects_when_full(Queue) ->
+    Mode = rabbit_queue_type_util:args_policy_lookup(<<"overflow">>, fun(_Policy, Argument) -> Argument end, Queue),
+    lists:member(Mode, [<<"reject-publish">>, <<"reject-publish-dlx">>]).
+
+%% An unset limit is an atom, which compares greater than every number. The counts of a queue that is not
+%% running are atoms too. Stopping the node makes no difference to that queue.
+exceeds_limit(Queue) ->
+    [{_, Messages}, {_, Bytes}] = rabbit_amqqueue:info(Queue, [messages_persistent, message_bytes_persistent]),
+    Exceeds = fun(Count, Key) ->
+        is_integer(Count) andalso Count > rabbit_queue_type_util:args_policy_lookup(Key, fun min/2, Queue)
+    end,
+    Exceeds(Messages, <<"max-length">>) orelse Exceeds(Bytes, <<"max-length-bytes">>).
 
 %%% Observing replicas
 
@@ -267,6 +293,12 @@ self_test(#{quorum := #{<<"name">> := QuorumName} = Quorum, stream := #{<<"name"
     {ok, {192, 0, 2, 1}} = inet:getaddr("peer", inet),
     ok = forget_certificates(null),
     [] = missing_plugins(),
+    Limited = warren_self_test:declare(<<"limited">>, classic, [
+        {<<"x-max-length">>, long, 1}, {<<"x-overflow">>, longstr, <<"reject-publish">>}
+    ]),
+    true = rejects_when_full(lookup(Limited)),
+    [] = queues_over_limit(null),
+    {ok, 0} = rabbit_amqqueue:delete(lookup(Limited), false, false, <<"warren">>),
     #{queues := [#{name := QuorumName}], first := [#{commit_index := [First]}], second := [Second]} =
         quorum_groups(null),
     #{node := Self, state := [leader], membership := [voter], last_written_index := [Last]} = Second,

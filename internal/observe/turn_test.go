@@ -1,0 +1,58 @@
+package observe
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/plan"
+)
+
+// turnWithClassicQueue returns the turn of a node in the given state that has a durable classic queue. The
+// node's answer to the query for queues over their limit is the given JSON, or an error if that is empty.
+func turnWithClassicQueue(nodeState plan.NodeState, answer string) Turn {
+	const node = "rabbit@rabbit1"
+	state := plan.State{
+		Nodes: []plan.Node{{Name: node, State: nodeState}},
+		Queues: []plan.Queue{
+			{Type: plan.Classic, Durable: true, Group: plan.Group{Replicas: []plan.Replica{{Node: node}}}},
+		},
+	}
+	return Turn{
+		Node:    node,
+		Observe: func(context.Context) (plan.State, error) { return state, nil },
+		Evaluate: func(context.Context, string) (string, error) {
+			if answer == "" {
+				return "", errors.New("the node does not respond")
+			}
+			return "warren-answer:" + base64.StdEncoding.EncodeToString([]byte(`{"result":`+answer+`}`)), nil
+		},
+	}
+}
+
+func TestAQueueOverItsLengthLimitDelaysATurn(t *testing.T) {
+	// A node that is serving has an unknown state if a single probe has failed.
+	for _, nodeState := range []plan.NodeState{plan.Serving, plan.Maintenance, plan.StateUnknown} {
+		err := turnWithClassicQueue(nodeState, `[{"vhost": "/", "name": "full"}]`).check(t.Context())
+
+		overLimit, ok := errors.AsType[OverLimitError](err)
+		require.True(t, ok, "unexpected error for a node in the state %q: %v", nodeState, err)
+		assert.Equal(t, OverLimitError{{VHost: "/", Name: "full"}}, overLimit)
+		assert.NoError(t, turnWithClassicQueue(nodeState, `[]`).check(t.Context()))
+	}
+}
+
+func TestLengthLimitsThatCannotBeCheckedDelayATurn(t *testing.T) {
+	err := turnWithClassicQueue(plan.Serving, "").check(t.Context())
+
+	assert.ErrorContains(t, err, "the node does not respond")
+}
+
+func TestANodeThatIsDownOrFrozenCanBeRestarted(t *testing.T) {
+	assert.NoError(t, turnWithClassicQueue(plan.Down, "").check(t.Context()))
+	assert.NoError(t, turnWithClassicQueue(plan.StateUnknown, "").check(t.Context()))
+}

@@ -1,0 +1,78 @@
+//go:build cluster
+
+package clients_test
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/require"
+
+	. "warren/clients"
+)
+
+// A quorum queue delivers through the replica on the consumer's node, even if that replica has stopped. The
+// consumer then receives nothing, although the queue assigns it messages up to its prefetch. This test records
+// that behavior of RabbitMQ, which docs/storage.md describes, and shows that restarting the node releases the
+// messages.
+//
+//cluster:long
+//cluster:shared
+func TestAStoppedReplicaStallsTheConsumersOnItsNode(t *testing.T) {
+	const (
+		messages = 100
+		prefetch = 10
+	)
+	outputs := readOutputs(t)
+	leaderURL, followerURL := outputs.AMQPURLs[0], outputs.AMQPURLs[1]
+	follower := outputs.Nodes[1].Container
+	queue := declareQueue(t, leaderURL, amqp.Table{"x-queue-leader-locator": "client-local"})
+	time.Sleep(3 * time.Second) // give the nodes time to persist the new queue
+
+	dockerEngine := newEngine(t)
+	stopReplica := fmt.Sprintf("ok = ra:stop_server(quorum_queues, {'%%2F_%s', node()}).", queue)
+	dockerEngine.exec(follower, "rabbitmqctl", "eval", stopReplica)
+
+	var mu sync.Mutex
+	handled := make(map[string]bool)
+	handle := func(_ context.Context, d Delivery) error {
+		mu.Lock()
+		defer mu.Unlock()
+		handled[string(d.Body)] = true
+		return nil
+	}
+	countHandled := func() int {
+		mu.Lock()
+		defer mu.Unlock()
+		return len(handled)
+	}
+	// Probes are disabled, because basic.get is answered by the leader and could fetch a message.
+	stalled, _ := startConsumer(t, []string{followerURL}, queue, handle, WithPrefetch(prefetch), WithProbe(0))
+	startConsumer(t, []string{leaderURL}, queue, handle)
+	ch := dialBroker(t, leaderURL)
+	eventually(t, func() bool {
+		q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+		return err == nil && q.Consumers == 2
+	}, "both consumers should subscribe")
+
+	bodies := make([]string, messages)
+	for i := range bodies {
+		bodies[i] = strconv.Itoa(i)
+	}
+	publishAll(t, leaderURL, queue, bodies...)
+	eventually(t, func() bool { return countHandled() >= messages-prefetch },
+		"the consumer on the leader's node should handle the messages that the other consumer does not hold")
+	require.Never(t, func() bool { return countHandled() > messages-prefetch }, 5*time.Second, time.Second,
+		"the consumer on the follower's node should hold as many messages as its prefetch allows")
+	require.Zero(t, stalled.Stats().Delivered)
+
+	dockerEngine.restart(follower)
+	eventually(t, func() bool { return countHandled() == messages }, "every message should be handled")
+	require.Eventually(t, func() bool { return onlineReplicas(outputs, queue) == len(outputs.Nodes) },
+		5*time.Minute, time.Second, "the replica should come back")
+}

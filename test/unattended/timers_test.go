@@ -64,6 +64,15 @@ func TestTimersAndAlerts(t *testing.T) {
 	runWarren(t, s, "renew")
 	client, err := prometheus.NewClient(c.Outputs())
 	require.NoError(t, err)
+	// An old certificate can become due for a warning while it is being renewed. That warning is only pending
+	// after the next scrape, so wait until Prometheus has scraped the new certificates.
+	renewed, err := c.CertificateOf(t.Context(), c.Nodes()[0])
+	require.NoError(t, err)
+	oldCertificates := fmt.Sprintf("warren_certificate_ends_seconds < %d", renewed[0].NotAfter.Unix())
+	eventually(t, "the metrics of the renewed certificates", func() bool {
+		samples, err := client.Query(t.Context(), oldCertificates)
+		return err == nil && len(samples) == 0
+	})
 	const certificateAlerts = `ALERTS{alertname=~"Certificate.*"}`
 	eventually(t, "no certificate alerts", func() bool {
 		alerts, err := client.Query(t.Context(), certificateAlerts)

@@ -17,9 +17,9 @@ import (
 )
 
 // A quorum queue delivers through the replica on the consumer's node, even if that replica has stopped. The
-// consumer then receives nothing, although the queue assigns it messages up to its prefetch. This test records
-// that behavior of RabbitMQ, which docs/storage.md describes, and shows that restarting the node releases the
-// messages.
+// consumer then receives nothing, although the queue assigns it messages up to its prefetch. This test
+// records that behavior of RabbitMQ, which docs/storage.md describes, and shows that restarting the node
+// releases the messages.
 //
 //cluster:long
 //cluster:shared

@@ -32,7 +32,7 @@ func TestStoppedQueuesAreReported(t *testing.T) {
 	require.NoError(t, classic.Declare(t.Context(), c))
 	t.Cleanup(func() { assert.NoError(t, classic.Delete(context.Background(), c)) })
 	livetest.WaitHealthy(t, c)
-	syncRaDirectory(t, c)
+	livetest.SyncRaDirectory(t, c)
 
 	for _, node := range victims {
 		require.NoError(t, c.Kill(t.Context(), node.Container))
@@ -60,16 +60,4 @@ func TestStoppedQueuesAreReported(t *testing.T) {
 		require.NoError(t, c.Start(t.Context(), node.Container))
 	}
 	livetest.WaitHealthy(t, c)
-}
-
-// syncRaDirectory makes every node flush its list of queue replicas, which RabbitMQ's Raft library Ra calls
-// its directory, to disk. By itself, RabbitMQ does this only half a second after a queue is declared. If a
-// majority is killed before then, the queue's messages are lost (see docs/storage.md).
-func syncRaDirectory(t *testing.T, c *cluster.Cluster) {
-	t.Helper()
-	for _, node := range c.Nodes() {
-		_, err := c.Run(t.Context(), node.Container, "rabbitmqctl", "eval",
-			"#{names := #{directory_rev := Names}} = ra_system:fetch(quorum_queues), ok = dets:sync(Names).")
-		require.NoError(t, err)
-	}
 }

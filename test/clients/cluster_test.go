@@ -33,7 +33,10 @@ const outputsVariable = "WARREN_TEST_OUTPUTS"
 // may be busy.
 const testTimeout = 2 * time.Minute
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// The Pulumi SDK imports glog, which starts a goroutine when the program is initialized.
+	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/golang/glog.(*fileSink).flushDaemon"))
+}
 
 // readOutputs returns the outputs of the stack to test against. Their AMQP URLs log in as the
 // administrator.

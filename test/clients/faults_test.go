@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	. "warren/clients"
+	"warren/test/livetest"
 )
 
 // soakDuration is the duration of TestMemoryStaysFlat.
@@ -294,7 +295,7 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	})
 	bodies := []string{"a", "b", "c", "d", "e"}
 	publishAll(t, leaderURL, queue, bodies...)
-	time.Sleep(3 * time.Second) // give the nodes time to persist the new queue
+	livetest.SyncRaDirectory(t, livetest.Connect(t, outputs))
 
 	dockerEngine := newEngine(t)
 	for _, node := range outputs.Nodes[1:] {

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	. "warren/clients"
+	"warren/test/livetest"
 )
 
 // A quorum queue delivers through the replica on the consumer's node, even if that replica has stopped. The
@@ -31,8 +32,14 @@ func TestAStoppedReplicaStallsTheConsumersOnItsNode(t *testing.T) {
 	outputs := readOutputs(t)
 	leaderURL, followerURL := outputs.AMQPURLs[0], outputs.AMQPURLs[1]
 	follower := outputs.Nodes[1].Container
-	queue := declareQueue(t, leaderURL, amqp.Table{"x-queue-leader-locator": "client-local"})
-	time.Sleep(3 * time.Second) // give the nodes time to persist the new queue
+	deadLetters := declareQueue(t, leaderURL, nil)
+	queue := declareQueue(t, leaderURL, amqp.Table{
+		"x-queue-leader-locator":    "client-local",
+		"x-message-ttl":             time.Hour.Milliseconds(),
+		"x-dead-letter-exchange":    "",
+		"x-dead-letter-routing-key": deadLetters,
+	})
+	livetest.SyncRaDirectory(t, livetest.Connect(t, outputs))
 
 	dockerEngine := newEngine(t)
 	stopReplica := fmt.Sprintf("ok = ra:stop_server(quorum_queues, {'%%2F_%s', node()}).", queue)
@@ -75,4 +82,7 @@ func TestAStoppedReplicaStallsTheConsumersOnItsNode(t *testing.T) {
 	eventually(t, func() bool { return countHandled() == messages }, "every message should be handled")
 	require.Eventually(t, func() bool { return onlineReplicas(outputs, queue) == len(outputs.Nodes) },
 		5*time.Minute, time.Second, "the replica should come back")
+	dead, err := dialBroker(t, leaderURL).QueueDeclarePassive(deadLetters, true, false, false, false, nil)
+	require.NoError(t, err)
+	require.Zero(t, dead.Messages, "no message should be dead-lettered")
 }

@@ -137,6 +137,18 @@ func DeclareQuorumQueue(t *testing.T, c *cluster.Cluster) fault.Target {
 		"x-quorum-initial-group-size": len(c.Nodes())})
 }
 
+// SyncRaDirectory makes every node flush its list of queue replicas, which RabbitMQ's Raft library Ra calls
+// its directory, to disk. By itself, RabbitMQ does this only half a second after a queue is declared. If a
+// majority is killed before then, the queue's messages are lost (see docs/storage.md).
+func SyncRaDirectory(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	for _, node := range c.Nodes() {
+		_, err := c.Run(t.Context(), node.Container, "rabbitmqctl", "eval",
+			"#{names := #{directory_rev := Names}} = ra_system:fetch(quorum_queues), ok = dets:sync(Names).")
+		require.NoError(t, err)
+	}
+}
+
 // CallAPI sends a management API request to any node that responds.
 func CallAPI(
 	ctx context.Context, c *cluster.Cluster, request func(*rabbithole.Client) (*http.Response, error),

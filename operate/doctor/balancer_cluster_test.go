@@ -50,6 +50,31 @@ func waitForServerState(t *testing.T, c *cluster.Cluster, node, state, reason st
 	t.Logf("%s is %s (%s) after %s", node, state, reason, time.Since(start).Round(10*time.Millisecond))
 }
 
+// reviveAllReplicas takes a node out of maintenance mode, and repeats the command until all the node's
+// replicas are running. RabbitMQ does not restart a replica while the metadata store still names the node as
+// the queue's leader, which it can do shortly after a drain (see docs/troubleshooting.md).
+func reviveAllReplicas(t *testing.T, c *cluster.Cluster, container string) {
+	t.Helper()
+	const listStopped = `[Name || {Name, _} <- ra_directory:list_registered(quorum_queues),
+		whereis(Name) =:= undefined].`
+	require.NoError(t,
+		wait.Within(t.Context(), livetest.RecoveryTimeout, time.Second, "the replicas to be revived",
+			func(ctx context.Context) error {
+				if _, err := c.Run(ctx, container, "rabbitmq-upgrade", "revive"); err != nil {
+					return err
+				}
+				stopped, err := c.Run(ctx, container, "rabbitmqctl", "eval", listStopped)
+				if err != nil {
+					return err
+				}
+				if stopped != "[]" {
+					t.Logf("revive did not restart the replicas %s", stopped)
+					return fmt.Errorf("the replicas %s are stopped", stopped)
+				}
+				return nil
+			}))
+}
+
 // signalVMScript is a script that sends the signal named in $1 to the Erlang VM in a container. It searches
 // /proc, because not every image has pkill.
 const signalVMScript = `for process in /proc/[0-9]*; do
@@ -108,7 +133,7 @@ func TestTheLoadBalancerFollowsReadiness(t *testing.T) {
 	t.Log("draining the node by hand")
 	run("rabbitmq-upgrade", "drain")
 	waitForServerState(t, c, node.Name, "DOWN", "")
-	run("rabbitmq-upgrade", "revive")
+	reviveAllReplicas(t, c, node.Container)
 	waitForServerState(t, c, node.Name, "UP", "")
 	livetest.WaitHealthy(t, c)
 

@@ -61,7 +61,7 @@ func reviveAllReplicas(t *testing.T, c *cluster.Cluster, container string) {
 		wait.Within(t.Context(), livetest.RecoveryTimeout, time.Second, "the replicas to be revived",
 			func(ctx context.Context) error {
 				if _, err := c.Run(ctx, container, "rabbitmq-upgrade", "revive"); err != nil {
-					return err
+					return wait.Abort(err)
 				}
 				stopped, err := c.Run(ctx, container, "rabbitmqctl", "eval", listStopped)
 				if err != nil {

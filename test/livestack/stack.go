@@ -27,6 +27,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/engine"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -395,18 +396,55 @@ func (s *Stack) AssertNothingLeft() {
 // removeDockerObjects removes all of the stack's Docker objects by force. If the test has failed, it first
 // prints the containers' logs.
 func (s *Stack) removeDockerObjects() {
+	if s.t.Failed() {
+		s.printLogs()
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), removeTimeout)
 	defer cancel()
-	if s.t.Failed() {
-		containers, _, _ := s.Leftovers(ctx)
-		for _, name := range containers {
-			log, err := exec.CommandContext(ctx, "docker", "logs", "--tail", "100", name).CombinedOutput()
-			s.t.Logf("last log lines of %s (%v):\n%s", name, err, log)
-		}
-	}
 	if err := s.Docker.RemoveStack(ctx, s.Cluster); err != nil {
 		s.t.Error(err)
 	}
+}
+
+// printLogs prints the last log lines of the stack's containers on all its hosts.
+func (s *Stack) printLogs() {
+	hosts, hasHosts := s.config["warren:hosts"].([]topology.Host)
+	if !hasHosts {
+		hosts = []topology.Host{{}} // The zero value selects the default engine.
+	}
+	for _, host := range hosts {
+		if err := s.printLogsOn(host); err != nil {
+			s.t.Logf("cannot read the containers' logs: %v", err)
+		}
+	}
+}
+
+// printLogsOn prints the last log lines of the stack's containers on one host.
+func (s *Stack) printLogsOn(host topology.Host) error {
+	const (
+		lines = 200
+		// timeout is short, because the test may have powered off the host.
+		timeout = 20 * time.Second
+	)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	docker, err := engine.Connect(host)
+	if err != nil {
+		return err
+	}
+	defer docker.Close()
+	containers, err := docker.Containers(ctx, s.filter())
+	if err != nil {
+		return err
+	}
+	for _, c := range containers {
+		log, err := docker.Logs(ctx, c.ID, lines)
+		if err != nil {
+			s.t.Logf("cannot read the whole log of %s: %v", c.Names[0], err)
+		}
+		s.t.Logf("last log lines of %s (%s):\n%s", c.Names[0], c.Status, log)
+	}
+	return nil
 }
 
 // Run executes a command in a node's container.

@@ -44,18 +44,24 @@ func (f *archiveFlags) addKeyFlag(cmd *cobra.Command) {
 
 // withArchive opens and verifies an archive, and passes it to use. The name "-" means standard input.
 func (f *archiveFlags) withArchive(cmd *cobra.Command, name string, use func(*backup.Archive) error) error {
-	identities, err := f.identities()
+	if name == "-" {
+		return f.withArchiveFrom(cmd, name, cmd.InOrStdin(), use)
+	}
+	file, err := backup.OpenFile(name)
 	if err != nil {
 		return err
 	}
-	from := cmd.InOrStdin()
-	if name != "-" {
-		file, err := os.Open(name)
-		if err != nil {
-			return err
-		}
-		defer file.Close()
-		from = file
+	defer file.Close()
+	return f.withArchiveFrom(cmd, name, file, use)
+}
+
+// withArchiveFrom is like withArchive, for a file that is already open.
+func (f *archiveFlags) withArchiveFrom(
+	cmd *cobra.Command, name string, from io.Reader, use func(*backup.Archive) error,
+) error {
+	identities, err := f.identities()
+	if err != nil {
+		return err
 	}
 	cmd.PrintErrln("Verifying the archive.")
 	archive, err := backup.Open(cmd.Context(), from, identities...)
@@ -122,11 +128,12 @@ cluster stores the public key. Later backups do not need the key file, but every
 store it separately from the cluster and the archives.
 
 If FILE is -, the archive is written to standard output. If you pass a DIRECTORY, the archive is named after
-the stack and the time, and --keep deletes older archives.
+the stack and the time, and --keep deletes older archives. It counts and deletes only complete, intact
+archives of this cluster that still have their original names.
 
 With --check, no backup is taken. Instead, FILE is restored in isolation on this machine's Docker engine,
 and its messages are counted. This needs no stack and leaves nothing behind. If you pass a DIRECTORY
-instead, the command needs a stack, and checks that stack's newest archive.`,
+instead, the command needs the running cluster, and checks that cluster's newest complete archive.`,
 		Example: `  # Back up the stack prod to a file
   warren backup prod.warren --stack prod
 
@@ -177,15 +184,13 @@ instead, the command needs a stack, and checks that stack's newest archive.`,
 // records the successful check in the cluster.
 func (o *options) checkBackup(cmd *cobra.Command, name string, flags backupFlags) error {
 	began := time.Now()
+	check := func(a *backup.Archive) error { return o.checkArchive(cmd, a, flags) }
+	var err error
 	if isDirectory(name) {
-		newest, err := archiveDirectory{name, o.stack}.newest()
-		if err != nil {
-			return err
-		}
-		name = newest
-		cmd.PrintErrf("Checking %s.\n", name)
+		err = o.withNewestArchive(cmd, name, flags, check)
+	} else {
+		err = flags.withArchive(cmd, name, check)
 	}
-	err := flags.withArchive(cmd, name, func(a *backup.Archive) error { return o.checkArchive(cmd, a, flags) })
 	if err != nil || !cmd.Flags().Changed("alert-after") {
 		return err
 	}
@@ -195,6 +200,38 @@ func (o *options) checkBackup(cmd *cobra.Command, name string, flags backupFlags
 	}
 	defer c.Close()
 	return c.RecordTask(cmd.Context(), topology.TaskBackupCheck, began, flags.alertAfter)
+}
+
+// isDirectory reports whether name refers to a directory. A name with a trailing slash always does, so that
+// the path of a missing directory is not used as the name of an archive. A symbolic link needs that slash,
+// because someone else may have put the link in the place of an archive. The name "-" is never a directory.
+func isDirectory(name string) bool {
+	info, err := os.Lstat(name)
+	return strings.HasSuffix(name, "/") || err == nil && info.IsDir() && name != "-"
+}
+
+// withNewestArchive opens and verifies the cluster's newest archive in a directory, and passes it to use.
+func (o *options) withNewestArchive(
+	cmd *cobra.Command, path string, flags backupFlags, use func(*backup.Archive) error,
+) error {
+	const advice = "To check an archive without its cluster, name its file instead of the directory"
+	c, err := o.open(cmd.Context())
+	if err != nil {
+		return fmt.Errorf("%w\n%s", err, advice)
+	}
+	defer c.Close()
+	directory, err := backup.OpenDirectory(cmd.Context(), c, path)
+	if err != nil {
+		return fmt.Errorf("%w\n%s", err, advice)
+	}
+	defer directory.Close()
+	file, err := directory.OpenNewest(cmd.Context(), time.Now())
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	cmd.PrintErrf("Checking %s.\n", file.Name())
+	return flags.withArchiveFrom(cmd, file.Name(), file, use)
 }
 
 // checkArchive performs a test restore of an archive. It fails for a partial backup unless --partial is
@@ -256,15 +293,6 @@ func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 
 // writeBackup backs up the cluster to a file, to a directory, or to standard output if name is "-".
 func (o *options) writeBackup(cmd *cobra.Command, c *cluster.Cluster, name string, flags backupFlags) error {
-	directory := archiveDirectory{name, o.stack}
-	if isDirectory(name) {
-		// Refuse a directory that holds the archives of another cluster of the same name.
-		if err := directory.claim(c.Outputs().Owner); err != nil {
-			return fmt.Errorf("no archive was created: %w", err)
-		}
-		name = directory.newArchivePath(time.Now())
-		cmd.PrintErrf("Writing %s.\n", name)
-	}
 	saveOptions := o.archiveOptions(cmd, flags.yes)
 	saveOptions.Partial = flags.partial
 	saveOptions.Key = func(current backup.Key) (backup.Key, error) {
@@ -277,11 +305,26 @@ func (o *options) writeBackup(cmd *cobra.Command, c *cluster.Cluster, name strin
 	}
 	var err error
 	out := cmd.OutOrStdout()
-	if name == "-" {
+	var directory *backup.Directory
+	switch {
+	case name == "-":
 		err = write(out)
 		// Standard output carries the archive, so print the summary to standard error.
 		out = cmd.ErrOrStderr()
-	} else {
+	case isDirectory(name):
+		directory, err = backup.OpenDirectory(cmd.Context(), c, name)
+		if err != nil {
+			break
+		}
+		defer directory.Close()
+		name, err = directory.Add(func(to io.Writer) (backup.Manifest, error) {
+			err := write(to)
+			return m, err
+		})
+		if err == nil {
+			cmd.PrintErrf("Wrote %s.\n", directory.Path(name))
+		}
+	default:
 		err = backup.WriteFile(name, write)
 	}
 	if err != nil {
@@ -293,9 +336,9 @@ func (o *options) writeBackup(cmd *cobra.Command, c *cluster.Cluster, name strin
 	})
 	// Delete old archives before the backup is recorded as successful, so that a failure to delete them leads
 	// to an alert.
-	if flags.keep > 0 {
-		if err := directory.prune(name, flags.keep, cmd.ErrOrStderr()); err != nil {
-			return fmt.Errorf("the archive is complete, but older ones cannot be deleted: %w", err)
+	if directory != nil && flags.keep > 0 {
+		if err := directory.Prune(cmd.Context(), name, flags.keep, saveOptions.Progress); err != nil {
+			return fmt.Errorf("the archive was written, but older ones cannot be deleted: %w", err)
 		}
 	}
 	if err := backup.Finalize(cmd.Context(), c, m, flags.alertAfter); err != nil {

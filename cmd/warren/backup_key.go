@@ -13,6 +13,7 @@ import (
 
 	"filippo.io/age"
 
+	"warren/internal/atomicfile"
 	"warren/internal/project"
 	"warren/operate/backup"
 )
@@ -119,11 +120,11 @@ func (f *archiveFlags) keepCurrentKey(current, given backup.Key) (backup.Key, er
 // isArchiveForOtherKey reports whether the named file is an existing archive that is encrypted to a
 // different key.
 func isArchiveForOtherKey(name string, key backup.Key) bool {
-	info, err := os.Stat(name)
+	info, err := os.Lstat(name)
 	if name == "-" || err != nil || !info.Mode().IsRegular() {
 		return false
 	}
-	file, err := os.Open(name)
+	file, err := backup.OpenFile(name)
 	if err != nil {
 		return true // A file that cannot be read must not be overwritten.
 	}
@@ -160,11 +161,6 @@ func (f *archiveFlags) recoveryKey(
 
 // createKey writes a new private key into a file that does not exist yet.
 func createKey(name string) (backup.Key, error) {
-	// Use Lstat, so that a dangling symbolic link counts as existing. It may point to a key on a disk that is
-	// not mounted.
-	if _, err := os.Lstat(name); err == nil {
-		return nil, fmt.Errorf("%s already exists, and was not replaced with a new key", name)
-	}
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, err
@@ -172,10 +168,11 @@ func createKey(name string) (backup.Key, error) {
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return nil, err
 	}
-	err = backup.WriteFile(name, func(to io.Writer) error {
-		_, err := fmt.Fprintf(to, "# public key: %s\n%s\n", identity.Recipient(), identity)
-		return err
-	})
+	text := fmt.Sprintf("# public key: %s\n%s\n", identity.Recipient(), identity)
+	err = atomicfile.WriteNew(name, []byte(text), 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		return nil, fmt.Errorf("%s already exists, and was not replaced with a new key", name)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"warren/internal/atomicfile"
 	"warren/topology/monitoring"
 )
 
@@ -57,7 +58,7 @@ hosts' addresses.`,
 			files := monitoring.ExportFiles(outputs)
 			for _, name := range slices.Sorted(maps.Keys(files)) {
 				path := filepath.Join(dir, name)
-				if err := os.WriteFile(path, []byte(files[name]), 0o644); err != nil {
+				if err := atomicfile.Write(path, []byte(files[name]), 0o644); err != nil {
 					return err
 				}
 				fmt.Fprintln(cmd.OutOrStdout(), path)

@@ -142,6 +142,10 @@ func unpackProject(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) er
 
 // isArchive reports whether the named file is an archive rather than a definitions file.
 func isArchive(name string) bool {
+	// Definitions are not signed, so they must not be accepted from someone who has replaced an archive.
+	if strings.HasSuffix(name, backup.Extension) {
+		return true
+	}
 	info, err := os.Stat(name)
 	if err != nil {
 		return name == "-"

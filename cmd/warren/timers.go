@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/url"
 	"os"
 	"os/user"
 	"path/filepath"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"warren/internal/atomicfile"
 	"warren/internal/project"
 	"warren/internal/terminal"
 	"warren/operate/cluster"
@@ -59,7 +59,7 @@ if you do not install the units.`,
 				return errors.New("timers only work in a project that `warren up` deploys")
 			}
 			if flags.remove {
-				return removeTimers(cmd, c)
+				return opts.removeTimers(cmd, c)
 			}
 			return opts.writeTimers(cmd, c, flags)
 		}),
@@ -132,6 +132,11 @@ func timerEnvironment(stack string) (e timers.Environment, secretNames []string,
 	if err != nil {
 		return e, nil, err
 	}
+	// The names of the units depend on this path, so it must be the same however the project was reached.
+	e.Project, err = filepath.EvalSymlinks(e.Project)
+	if err != nil {
+		return e, nil, err
+	}
 	if project.Read(e.Project).HasCustomProgram() {
 		return e, nil, errors.New("timers only work in a project that `warren up` deploys")
 	}
@@ -147,9 +152,7 @@ func timerEnvironment(stack string) (e timers.Environment, secretNames []string,
 
 	for _, name := range inheritedVariables {
 		value := os.Getenv(name)
-		address, err := url.Parse(value)
-		hasPassword := err == nil && address.Redacted() != address.String()
-		if hasPassword {
+		if project.WithoutCredentials(value) != value {
 			secretNames = append(secretNames, name)
 		} else if value != "" {
 			e.Variables[name] = value
@@ -181,7 +184,7 @@ func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags time
 		units := timer.Units(environment)
 		for _, name := range slices.Sorted(maps.Keys(units)) {
 			file := filepath.Join(flags.unitDirectory, name)
-			if err := os.WriteFile(file, []byte(units[name]), 0o644); err != nil {
+			if err := atomicfile.Write(file, []byte(units[name]), 0o644); err != nil {
 				return err
 			}
 			files = append(files, file)
@@ -200,17 +203,17 @@ func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags time
 	}
 	if len(secretNames) > 0 {
 		cmd.PrintErrf("The units do not contain %s. Write the secrets that the tasks need into %s, readable only "+
-			"by root.\n", strings.Join(secretNames, ", "), timers.SecretsFile(o.stack))
+			"by root.\n", strings.Join(secretNames, ", "), environment.SecretsFile())
 	}
 	if len(c.Outputs().Hosts) > 0 && os.Getenv("SSH_AUTH_SOCK") != "" {
 		cmd.PrintErrln("The services cannot use your SSH agent. They need a key without a passphrase to reach " +
 			"the hosts.")
 	}
 	out := cmd.OutOrStdout()
-	return o.print(out, files, func() error { return printInstallation(out, o.stack, selected, files) })
+	return o.print(out, files, func() error { return printInstallation(out, environment, selected, files) })
 }
 
-func printInstallation(out io.Writer, stack string, selected []timers.Timer, files []string) error {
+func printInstallation(out io.Writer, e timers.Environment, selected []timers.Timer, files []string) error {
 	var text strings.Builder
 	fmt.Fprintf(&text, "Wrote %d units. Install them, and try each service once:\n\n  sudo cp", len(files))
 	for _, file := range files {
@@ -218,7 +221,7 @@ func printInstallation(out io.Writer, stack string, selected []timers.Timer, fil
 	}
 	text.WriteString(" \\\n    /etc/systemd/system/\n  sudo systemctl daemon-reload\n")
 	for _, timer := range selected {
-		name := timer.Name(stack)
+		name := timer.Name(e)
 		fmt.Fprintf(&text, "  sudo systemctl enable --now %s.timer && sudo systemctl start %[1]s\n", name)
 	}
 	_, err := io.WriteString(out, text.String())
@@ -227,15 +230,19 @@ func printInstallation(out io.Writer, stack string, selected []timers.Timer, fil
 
 // removeTimers turns off the alerts about overdue tasks, and prints the commands that disable the timers.
 // It does not remove any units itself.
-func removeTimers(cmd *cobra.Command, c *cluster.Cluster) error {
+func (o *options) removeTimers(cmd *cobra.Command, c *cluster.Cluster) error {
+	environment, _, err := timerEnvironment(o.stack)
+	if err != nil {
+		return err
+	}
 	var names []string
 	for _, task := range []topology.Task{topology.TaskBackup, topology.TaskBackupCheck, topology.TaskRenew} {
 		if err := c.StopExpectingTask(cmd.Context(), task); err != nil {
 			return err
 		}
-		names = append(names, timers.Timer{Task: task}.Name(c.Stack())+".timer")
+		names = append(names, timers.Timer{Task: task}.Name(environment)+".timer")
 	}
-	_, err := fmt.Fprintf(cmd.OutOrStdout(), "The tasks are no longer expected. Disable the timers that "+
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "The tasks are no longer expected. Disable the timers that "+
 		"you have installed:\n\n  sudo systemctl disable --now %s\n",
 		strings.Join(names, "\n  sudo systemctl disable --now "))
 	return err

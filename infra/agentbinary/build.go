@@ -6,7 +6,6 @@ package agentbinary
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
@@ -23,6 +22,8 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
+
+	"warren/internal/atomicfile"
 )
 
 // modulePath is the path of Warren's module.
@@ -109,11 +110,7 @@ func Write(ctx context.Context, program, machine, file string) error {
 		return nil
 	}
 	// Replace the file atomically, because another deployment may be reading it.
-	tempFile := file + "." + rand.Text()
-	if err := os.WriteFile(tempFile, content, 0o755); err != nil {
-		return err
-	}
-	return os.Rename(tempFile, file)
+	return atomicfile.Write(file, content, 0o755)
 }
 
 // Embed builds all the binaries that a release embeds, for the given architectures. It replaces the

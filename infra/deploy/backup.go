@@ -3,7 +3,6 @@ package deploy
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -166,12 +165,4 @@ func formatConfigPath(path []any) string {
 		text += fmt.Sprintf("[%v]", step)
 	}
 	return text
-}
-
-// writeFileAtomic replaces a file by writing a temporary file and renaming it.
-func writeFileAtomic(file string, content []byte) error {
-	if err := os.WriteFile(file+".new", content, 0o644); err != nil {
-		return errors.Join(err, os.RemoveAll(file+".new"))
-	}
-	return os.Rename(file+".new", file)
 }

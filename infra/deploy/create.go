@@ -22,6 +22,7 @@ import (
 	"text/template"
 
 	"warren/definitions"
+	"warren/internal/atomicfile"
 	"warren/internal/project"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -84,11 +85,11 @@ func Create(ctx context.Context, dir, stack string, choices Choices, out io.Writ
 	}
 	// Never overwrite a file that already exists.
 	maps.DeleteFunc(files, func(name string, _ []byte) bool {
-		_, err := os.Stat(filepath.Join(dir, name))
+		_, err := os.Lstat(filepath.Join(dir, name))
 		return err == nil
 	})
 	for name, text := range files {
-		if err := os.WriteFile(filepath.Join(dir, name), text, 0o644); err != nil {
+		if err := atomicfile.Write(filepath.Join(dir, name), text, 0o644); err != nil {
 			return nil, err
 		}
 	}
@@ -102,6 +103,10 @@ var invalidNameChars = regexp.MustCompile(`[^A-Za-z0-9_.-]+`)
 func (c Choices) render(ctx context.Context, dir, stack string) (map[string][]byte, error) {
 	config := topology.Config{Image: c.Image, HAProxyImage: c.HAProxyImage, TLS: c.TLS}
 	var problems []error
+	if public := project.WithoutCredentials(c.Backend); public != c.Backend {
+		problems = append(problems, fmt.Errorf("--backend contains credentials or unknown parameters, which must "+
+			"not be stored in Pulumi.yaml. Pass %s, and set PULUMI_BACKEND_URL to the full URL", public))
+	}
 	for i, spec := range c.Hosts {
 		host, err := parseHost(ctx, spec)
 		if err != nil {
@@ -133,7 +138,7 @@ func (c Choices) render(ctx context.Context, dir, stack string) (map[string][]by
 	backend := cmp.Or(c.Backend, os.Getenv("PULUMI_BACKEND_URL"), defaultBackend.String())
 	values := map[string]any{
 		"Project":      name,
-		"Backend":      withoutPassword(backend),
+		"Backend":      project.WithoutCredentials(backend),
 		"Image":        cluster.Image,
 		"HAProxyImage": cluster.HAProxyImage,
 		"Nodes":        len(cluster.Nodes),
@@ -162,16 +167,6 @@ func (c Choices) render(ctx context.Context, dir, stack string) (map[string][]by
 		files[file] = text.Bytes()
 	}
 	return files, nil
-}
-
-// withoutPassword removes the password from a backend URL, so that the URL can be printed and committed.
-func withoutPassword(backend string) string {
-	u, err := url.Parse(backend)
-	if err != nil || u.User == nil {
-		return backend
-	}
-	u.User = url.User(u.User.Username())
-	return u.String()
 }
 
 // parseHost parses "ENGINE" or "ENGINE=ADDRESS". An engine without a scheme is reached over SSH.
@@ -229,5 +224,5 @@ func writeIfChanged(file string, content []byte, mode os.FileMode) error {
 	if existing, err := os.ReadFile(file); err == nil && bytes.Equal(existing, content) {
 		return nil
 	}
-	return os.WriteFile(file, content, mode)
+	return atomicfile.Write(file, content, mode)
 }

@@ -83,9 +83,25 @@ func TestNewProjectUsesProductionDefaults(t *testing.T) {
 
 func TestTheBackendsPasswordIsNotWritten(t *testing.T) {
 	dir := newEmptyDir(t)
-	t.Setenv("PULUMI_BACKEND_URL", "postgres://me:s3cret@db/states")
+	t.Setenv("PULUMI_BACKEND_URL", "postgres://me:s3cret@db/states?sslpassword=s3cret")
 	createStack(t, dir, "prod", Choices{})
 	assert.Equal(t, "postgres://me@db/states", project.Read(dir).Backend.URL)
+}
+
+func TestTheBackendsPasswordIsNotPrinted(t *testing.T) {
+	const backend = "postgres://db/states?password=s3cret"
+	_, err := Choices{Backend: backend}.render(t.Context(), t.TempDir(), "prod")
+	require.ErrorContains(t, err, "Pass postgres://db/states, and set PULUMI_BACKEND_URL")
+
+	p := newProject(t, "{}")
+	t.Setenv("PULUMI_BACKEND_URL", backend)
+	p.fakePulumi(`echo "cannot open $PULUMI_BACKEND_URL" >&2; exit 1`)
+	s, _ := p.open("dev")
+	require.ErrorContains(t, s.Init(t.Context()), "cannot open postgres://db/states?[secret]")
+	var stderr strings.Builder
+	s.opts.Stderr = &stderr
+	require.Error(t, s.runOperation(t.Context(), "up"))
+	assert.Equal(t, "cannot open postgres://db/states?[secret]\n", stderr.String())
 }
 
 func TestCreateWritesNothingOnError(t *testing.T) {

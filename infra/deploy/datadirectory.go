@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"warren/infra/preflight"
+	"warren/internal/atomicfile"
 	"warren/internal/datadir"
 	"warren/internal/engine"
 	"warren/topology"
@@ -69,7 +70,7 @@ func (s *Stack) recordDirectories(st state) (directoryRecord, error) {
 	if err != nil {
 		return record, err
 	}
-	return record, writeFileAtomic(s.directoryRecordFile(), text)
+	return record, atomicfile.Write(s.directoryRecordFile(), text, 0o644)
 }
 
 // directoriesIn returns the data directories that a Pulumi state refers to, both in the labels of its

@@ -124,7 +124,7 @@ func Open(ctx context.Context, dir, name string, opts Options) (*Stack, error) {
 
 // Backend describes where the stack's state is stored, for use in messages.
 func (s *Stack) Backend() string {
-	return cmp.Or(withoutPassword(s.backend), "the backend that Pulumi is logged in to")
+	return cmp.Or(project.WithoutCredentials(s.backend), "the backend that Pulumi is logged in to")
 }
 
 // Init selects the stack in Pulumi. If the stack does not exist, Init creates it without resources.
@@ -251,7 +251,7 @@ func (s *Stack) prepareStateAndImages(ctx context.Context) (st state, created bo
 func (s *Stack) Down(ctx context.Context) error {
 	err := s.selectStack(ctx)
 	if errors.Is(err, errNoStack) {
-		s.progress.Printf("There is no stack %s in %s.", s.name, s.backend)
+		s.progress.Printf("There is no stack %s in %s.", s.name, s.Backend())
 		return nil
 	}
 	if err != nil {

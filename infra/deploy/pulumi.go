@@ -83,8 +83,10 @@ func (s *Stack) runOperation(ctx context.Context, verb string, flags ...string) 
 	var stderr strings.Builder
 	command.Stdin = os.Stdin
 	command.Stdout = s.opts.Stdout
-	command.Stderr = io.MultiWriter(s.opts.Stderr, &stderr)
+	redacted := &project.RedactingWriter{To: io.MultiWriter(s.opts.Stderr, &stderr), Backend: s.backend}
+	command.Stderr = redacted
 	err := runToCompletion(command)
+	_ = redacted.Flush() // There is nowhere to report that standard error cannot be written.
 	// Pulumi exits successfully from an interrupted destroy, so the context is checked first.
 	if ctx.Err() != nil {
 		remedy := "run the same command again"
@@ -130,7 +132,7 @@ func (s *Stack) pulumiError(ctx context.Context, verb string, err error, stderr 
 	if passphraseErr := project.PassphraseError(s.name, stderr); passphraseErr != nil {
 		return passphraseErr
 	}
-	return fmt.Errorf("pulumi %s: %w: %s", verb, err, stderr)
+	return fmt.Errorf("pulumi %s: %w: %s", verb, err, project.Redact(stderr, s.backend))
 }
 
 // command returns a Pulumi command. The command is killed when the deadline of ctx expires, but not when

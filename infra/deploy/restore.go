@@ -17,6 +17,7 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/common/resource"
 
 	"warren/infra/preflight"
+	"warren/internal/atomicfile"
 	"warren/internal/datadir"
 	"warren/internal/engine"
 	"warren/internal/project"
@@ -298,7 +299,7 @@ func (s *Stack) writeRestoreRecord(record restoreRecord) error {
 	if err != nil {
 		return err
 	}
-	return writeFileAtomic(s.restoreRecordFile(), text)
+	return atomicfile.Write(s.restoreRecordFile(), text, 0o644)
 }
 
 // checkHosts returns an error unless all hosts in the stack file are reachable.
@@ -468,7 +469,7 @@ func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[str
 	if err != nil {
 		return fmt.Errorf("%s is invalid: %w", project.StackFile(s.name), err)
 	}
-	if err := writeFileAtomic(file, text); err != nil {
+	if err := atomicfile.Write(file, text, 0o644); err != nil {
 		return err
 	}
 	if err := s.copyFiles(); err != nil {

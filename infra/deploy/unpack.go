@@ -3,7 +3,6 @@ package deploy
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,6 +19,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"warren/internal/atomicfile"
 	"warren/internal/english"
 	"warren/internal/project"
 	"warren/topology"
@@ -271,7 +271,7 @@ func (u *UnpackPlan) reviewProject(archived project.File) error {
 		}
 	}
 	if match == nil && backend != "" && backend != os.Getenv("PULUMI_BACKEND_URL") {
-		u.addRisk("It stores Pulumi's state in %q.", withoutPassword(backend))
+		u.addRisk("It stores Pulumi's state in %q.", project.WithoutCredentials(backend))
 	}
 	return nil
 }
@@ -471,13 +471,8 @@ func (u *UnpackPlan) Write() error {
 		if err := root.MkdirAll(path.Dir(name), 0o755); err != nil {
 			return err
 		}
-		// Write to a temporary file and rename it. A second run keeps existing files, so it would not repair a
-		// partly written file.
-		temporary := name + "." + rand.Text() + ".partial"
-		if err := root.WriteFile(temporary, u.contents[name], 0o644); err != nil {
-			return errors.Join(err, root.RemoveAll(temporary))
-		}
-		if err := root.Rename(temporary, name); err != nil {
+		// A second run keeps existing files, so it would not repair a partly written file.
+		if err := atomicfile.WriteIn(root, name, u.contents[name], 0o644); err != nil {
 			return err
 		}
 	}

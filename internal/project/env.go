@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 
+	"warren/internal/atomicfile"
 	"warren/internal/engine"
 )
 
@@ -175,15 +176,10 @@ func PassphraseError(stack, output string) error {
 		"the value that the stack was deployed with", stack, passphraseFileVariable)
 }
 
-// createPassphrase writes a random passphrase to a file. It uses a hard link instead of a rename, so that
-// it never replaces a passphrase that a concurrent run has just created.
+// createPassphrase writes a random passphrase to a file. It never replaces a passphrase that a concurrent
+// run has just created.
 func createPassphrase(file string) error {
-	tempFile := file + "." + rand.Text()
-	if err := os.WriteFile(tempFile, []byte(rand.Text()+rand.Text()), 0o600); err != nil {
-		return err
-	}
-	defer os.Remove(tempFile)
-	if err := os.Link(tempFile, file); !errors.Is(err, fs.ErrExist) {
+	if err := atomicfile.WriteNew(file, []byte(rand.Text()+rand.Text()), 0o600); !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	return nil

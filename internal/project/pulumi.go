@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"compress/gzip"
 	"context"
-	"crypto/rand"
 	"crypto/sha256"
 	_ "embed"
 	"errors"
@@ -21,6 +20,8 @@ import (
 	"strings"
 
 	"golang.org/x/mod/semver"
+
+	"warren/internal/atomicfile"
 )
 
 // ErrNoPulumi means that the Pulumi CLI is neither on PATH nor among Warren's own tools.
@@ -131,11 +132,6 @@ func extract(archive []byte, name, file string) error {
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 			return err
 		}
-		tempFile := file + "." + rand.Text()
-		defer os.Remove(tempFile)
-		if err := os.WriteFile(tempFile, content, 0o755); err != nil {
-			return err
-		}
-		return os.Rename(tempFile, file)
+		return atomicfile.Write(file, content, 0o755)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"warren/internal/atomicfile"
 	"warren/verify/report"
 )
 
@@ -44,8 +45,8 @@ func (r Run) write(dir string) error {
 	}
 
 	// Try to write both files, so that the results survive if only one write fails.
-	htmlErr := report.WriteFileAtomic(filepath.Join(dir, HTMLFile), html.Bytes())
-	jsonErr := report.WriteFileAtomic(filepath.Join(dir, jsonFile), data.Bytes())
+	htmlErr := atomicfile.Write(filepath.Join(dir, HTMLFile), html.Bytes(), 0o644)
+	jsonErr := atomicfile.Write(filepath.Join(dir, jsonFile), data.Bytes(), 0o644)
 	if err := errors.Join(htmlErr, jsonErr); err != nil {
 		return fmt.Errorf("saving the results: %w", err)
 	}

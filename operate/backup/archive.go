@@ -84,6 +84,8 @@ type Header struct {
 // Manifest describes the contents of an archive.
 type Manifest struct {
 	Header
+	// ClusterID is RabbitMQ's ID of the cluster. It is empty in an archive that a recovery wrote.
+	ClusterID string `json:"clusterId,omitempty"`
 	// Ended is the time at which the archive was completed.
 	Ended time.Time `json:"ended"`
 	// Base is the node whose metadata (users, queues, bindings and policies) a restore keeps.

@@ -87,6 +87,7 @@ func (d *draft) applyPlan(s snapshot, p plan.BackupPlan, o Options) error {
 		d.Base = name.Host()
 		d.RabbitMQ = node.Version.Or("")
 	}
+	d.ClusterID = s.state.ClusterID
 	d.Missing = p.Down
 	enabledPlugins := d.files[strings.TrimSuffix(rabbitmqDir, "/")+topology.EnabledPluginsPath]
 	d.Omissions = append(d.Omissions, s.omissions(p, mqttPlugin.Match(enabledPlugins))...)

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"path"
 	"slices"
 	"strings"
@@ -78,7 +77,11 @@ func Recover(ctx context.Context, c *cluster.Cluster, target Target, o RecoverOp
 // saveAndRestore performs the steps of a recovery.
 func (r *survivors) saveAndRestore(ctx context.Context, target Target, o RecoverOptions) error {
 	// Step 1: stop the surviving nodes and save them.
-	err := WriteFile(o.ArchivePath, func(to io.Writer) error { return r.save(ctx, to, o.Save) })
+	var id string
+	err := WriteFile(o.ArchivePath, func(to io.Writer) (err error) {
+		id, err = r.save(ctx, to, o.Save)
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -88,7 +91,7 @@ func (r *survivors) saveAndRestore(ctx context.Context, target Target, o Recover
 	if err != nil {
 		return err
 	}
-	file, err := os.Open(o.ArchivePath)
+	file, err := OpenFile(o.ArchivePath)
 	if err != nil {
 		return err
 	}
@@ -99,6 +102,10 @@ func (r *survivors) saveAndRestore(ctx context.Context, target Target, o Recover
 		return fmt.Errorf("%s: %w", o.ArchivePath, err)
 	}
 	defer archive.Close()
+	if archive.ID != id {
+		return fmt.Errorf("%s was replaced with another archive: use a directory that only you can write to",
+			o.ArchivePath)
+	}
 
 	// Step 3: show what may be lost, and ask for confirmation.
 	o.Restore.Progress.Printf("The surviving data is saved in %s.", o.ArchivePath)
@@ -215,15 +222,15 @@ func checkMounted(ctx context.Context, docker *engine.Client, node topology.Node
 }
 
 // save stops the surviving nodes and writes an archive of them. The archive uses the most up-to-date
-// replica of each queue, and its manifest describes what may be lost.
-func (r *survivors) save(ctx context.Context, to io.Writer, o Options) error {
+// replica of each queue, and its manifest describes what may be lost. save returns the archive's ID.
+func (r *survivors) save(ctx context.Context, to io.Writer, o Options) (id string, err error) {
 	c := r.cluster
 	d, err := newDraft(ctx, c, r.withData[0], o)
 	if err != nil {
-		return err
+		return "", err
 	}
 	if err := d.testImage(ctx, c, o.Progress); err != nil {
-		return fmt.Errorf("nothing was changed: %w", err)
+		return "", fmt.Errorf("nothing was changed: %w", err)
 	}
 	o.Progress.Printf("Stopping the surviving nodes. Without a majority, this takes up to 3 minutes.")
 	err = parallel.Each(r.running, func(n topology.NodeOutput) error {
@@ -231,9 +238,9 @@ func (r *survivors) save(ctx context.Context, to io.Writer, o Options) error {
 		return c.DockerOn(n.Host).Stop(context.WithoutCancel(ctx), n.Container)
 	})
 	if err != nil {
-		return err
+		return "", err
 	}
-	return d.saveSurvivors(ctx, c, r.withData, to, o)
+	return d.ID, d.saveSurvivors(ctx, c, r.withData, to, o)
 }
 
 // restart starts the nodes that save stopped, if their containers still exist.

@@ -153,7 +153,7 @@ func runPulumiStack(ctx context.Context, root, stack string, args ...string) ([]
 	case ctx.Err() != nil:
 		return nil, fmt.Errorf("reading the outputs of stack %q: %w", stack, ctx.Err())
 	case err != nil:
-		return nil, explainPulumiError(stack, err, stderr.String())
+		return nil, explainPulumiError(stack, err, project.Redact(stderr.String(), project.Backend(root)))
 	}
 	return text, nil
 }

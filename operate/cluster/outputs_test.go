@@ -58,10 +58,10 @@ func TestOwnToolchainUsesOwnStateAndPassphrase(t *testing.T) {
 
 func TestEnvironmentOfTheUserComesFirst(t *testing.T) {
 	dir := newProject(t, `echo "$PULUMI_BACKEND_URL ($PULUMI_CONFIG_PASSPHRASE_FILE)" >&2; exit 1`)
-	t.Setenv("PULUMI_BACKEND_URL", "s3://mine")
+	t.Setenv("PULUMI_BACKEND_URL", "s3://mine?token=s3cret")
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "mine as well")
 	_, err := StackOutputs(t.Context(), dir, "dev", "")
-	assert.ErrorContains(t, err, "s3://mine ()")
+	assert.ErrorContains(t, err, "s3://mine?[secret] ()")
 }
 
 // If pulumi is found on the PATH, Warren does not set PULUMI_BACKEND_URL, so pulumi keeps the backend that

@@ -2,6 +2,7 @@
 package timers
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
@@ -80,16 +81,23 @@ type Environment struct {
 	Variables map[string]string
 }
 
-// Name returns the name of the timer's two units, without their suffixes.
-func (t Timer) Name(stack string) string { return fmt.Sprintf("warren-%s-%s", stack, t.Task) }
+// instance identifies the stack on this machine. It includes a digest of the project's path, because
+// projects in different directories can have the same name and the same stacks.
+func (e Environment) instance() string {
+	digest := sha256.Sum256([]byte(e.Project))
+	return fmt.Sprintf("%s-%x", e.Stack, digest[:4])
+}
 
 // SecretsFile returns the path of an optional file with additional environment variables for the services.
-func SecretsFile(stack string) string { return "/etc/warren/" + stack + ".env" }
+func (e Environment) SecretsFile() string { return "/etc/warren/" + e.instance() + ".env" }
+
+// Name returns the name of the timer's two units, without their suffixes.
+func (t Timer) Name(e Environment) string { return fmt.Sprintf("warren-%s-%s", e.instance(), t.Task) }
 
 // Units returns the service unit and the timer unit, keyed by file name.
 func (t Timer) Units(e Environment) map[string]string {
-	header := fmt.Sprintf("# Written by `warren timers`.\n[Unit]\nDescription=Warren: %s of stack %s\n",
-		t.Description, e.Stack)
+	header := fmt.Sprintf("# Written by `warren timers`.\n[Unit]\nDescription=Warren: %s of stack %s in %s\n",
+		t.Description, e.Stack, quote(e.Project))
 
 	var service strings.Builder
 	service.WriteString(header + "Wants=network-online.target\nAfter=network-online.target docker.service\n")
@@ -103,7 +111,7 @@ func (t Timer) Units(e Environment) map[string]string {
 	for _, name := range slices.Sorted(maps.Keys(e.Variables)) {
 		fmt.Fprintf(&service, "Environment=%s\n", quote(name+"="+e.Variables[name]))
 	}
-	fmt.Fprintf(&service, "EnvironmentFile=-%s\n", SecretsFile(e.Stack))
+	fmt.Fprintf(&service, "EnvironmentFile=-%s\n", e.SecretsFile())
 	alertAfter := fmt.Sprintf("%dh", int(t.AlertAfter.Hours()))
 	command := []string{quote(e.Program)}
 	for _, word := range slices.Concat(t.Arguments, []string{"--alert-after", alertAfter, "--stack", e.Stack}) {
@@ -115,7 +123,7 @@ func (t Timer) Units(e Environment) map[string]string {
 
 	timer := header + fmt.Sprintf("\n[Timer]\nOnCalendar=%s\nPersistent=true\n\n[Install]\nWantedBy=timers.target\n",
 		t.Schedule)
-	return map[string]string{t.Name(e.Stack) + ".service": service.String(), t.Name(e.Stack) + ".timer": timer}
+	return map[string]string{t.Name(e) + ".service": service.String(), t.Name(e) + ".timer": timer}
 }
 
 // escapeSpecifiers keeps systemd from expanding a % in text as a specifier, such as %h.

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"warren/internal/atomicfile"
 )
 
 // Both files are committed, so that a run can be resumed on another machine. The paths are relative to the
@@ -146,11 +148,7 @@ func (r *record) save(tests []clusterTest) error {
 
 // replaceFile writes a file atomically, so that killing the runner cannot destroy the results of many hours.
 func replaceFile(name, contents string) error {
-	temporary := name + ".partial"
-	if err := os.WriteFile(temporary, []byte(contents), 0o644); err != nil {
-		return err
-	}
-	return os.Rename(temporary, name)
+	return atomicfile.Write(name, []byte(contents), 0o644)
 }
 
 const summaryHeader = `# Test results

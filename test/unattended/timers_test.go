@@ -94,7 +94,10 @@ func TestTimersAndAlerts(t *testing.T) {
 	require.NoError(t, err, "%s", output)
 	assert.Empty(t, string(output))
 	runUnit := func(task topology.Task) string {
-		return runService(t, s, filepath.Join(units, fmt.Sprintf("warren-%s-%s.service", s.Name, task)))
+		services, err := filepath.Glob(filepath.Join(units, fmt.Sprintf("warren-%s-*-%s.service", s.Name, task)))
+		require.NoError(t, err)
+		require.Len(t, services, 1)
+		return runService(t, s, services[0])
 	}
 
 	t.Log("a renewal does not deploy a pending change, and works although the containers of two jobs were " +

@@ -375,7 +375,7 @@ func agentRules(s Stack) []Rule {
 				"cannot be restored. Without renewals, the certificates expire.",
 			Fix: []string{
 				"systemctl list-timers 'warren-*'  # on the machine with the timers",
-				"journalctl -u warren-" + s.Name + "-{{ $labels.task }}",
+				"journalctl -u 'warren-" + s.Name + "-*-{{ $labels.task }}.service'",
 			},
 		},
 	}

@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"warren/internal/atomicfile"
 )
 
 // line is one line of a saved history. Exactly one of its pointer fields is set.
@@ -116,23 +118,39 @@ func read(r io.Reader) (History, error) {
 
 // Save writes the history to a file, which is compressed if its name ends in ".gz". It creates missing
 // directories.
-func (h History) Save(path string) (err error) {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return fmt.Errorf("cannot save history: %w", err)
+func (h History) Save(path string) error {
+	if err := h.save(filepath.Dir(path), filepath.Base(path)); err != nil {
+		return fmt.Errorf("cannot save history %s: %w", path, err)
 	}
-	f, err := os.Create(path)
+	return nil
+}
+
+func (h History) save(dir, name string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	root, err := os.OpenRoot(dir)
 	if err != nil {
-		return fmt.Errorf("cannot save history: %w", err)
+		return err
 	}
-	defer func() {
-		if err = errors.Join(err, f.Close()); err != nil {
-			err = fmt.Errorf("cannot save history %s: %w", path, err)
-		}
-	}()
-	if !strings.HasSuffix(path, ".gz") {
-		return h.Write(f)
+	defer root.Close()
+	file, err := atomicfile.New(root, name, 0o644)
+	if err != nil {
+		return err
 	}
-	z := gzip.NewWriter(f)
+	defer file.Cleanup()
+	write := h.Write
+	if strings.HasSuffix(name, ".gz") {
+		write = h.writeCompressed
+	}
+	if err := write(file); err != nil {
+		return err
+	}
+	return file.Commit(name)
+}
+
+func (h History) writeCompressed(w io.Writer) error {
+	z := gzip.NewWriter(w)
 	writeErr := h.Write(z)
 	closeErr := z.Close()
 	return errors.Join(writeErr, closeErr)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"warren/internal/atomicfile"
 	"warren/verify/checker"
 	"warren/verify/history"
 )
@@ -99,7 +100,7 @@ func Write(dir string, r Run) error {
 		if err != nil {
 			return fmt.Errorf("rendering %s: %w", path, err)
 		}
-		if err := WriteFileAtomic(path, body); err != nil {
+		if err := atomicfile.Write(path, body, 0o644); err != nil {
 			return fmt.Errorf("writing %s: %w", path, err)
 		}
 	}
@@ -134,13 +135,3 @@ func renderJSON(r Run) ([]byte, error) {
 
 // CSS returns the report's style sheet, for other pages that should look the same.
 func CSS() template.CSS { return template.CSS(styleCSS) }
-
-// WriteFileAtomic writes a file by renaming a temporary file in the same directory, so that a reader always
-// sees either the complete old file or the complete new file.
-func WriteFileAtomic(path string, body []byte) error {
-	tempPath := path + ".new"
-	if err := os.WriteFile(tempPath, body, 0o644); err != nil {
-		return err
-	}
-	return os.Rename(tempPath, path)
-}

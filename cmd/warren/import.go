@@ -16,6 +16,7 @@ import (
 	"warren/definitions"
 	"warren/definitions/live"
 	"warren/infra/deploy"
+	"warren/internal/atomicfile"
 	"warren/internal/english"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -84,7 +85,7 @@ func (f importFlags) read(
 func (o *options) importDefinitions(
 	cmd *cobra.Command, c *cluster.Cluster, flags importFlags, files []string,
 ) error {
-	if _, err := os.Stat(flags.outputFile); err == nil {
+	if _, err := os.Lstat(flags.outputFile); err == nil {
 		return fmt.Errorf("%s already exists, so nothing was changed: remove it, or choose another file with --to",
 			flags.outputFile)
 	}
@@ -117,7 +118,7 @@ func (o *options) importDefinitions(
 		return err
 	}
 	header := "# Written by `warren import`. Keep this file private, because password hashes can be cracked.\n"
-	if err := os.WriteFile(flags.outputFile, append([]byte(header), text...), 0o600); err != nil {
+	if err := atomicfile.WriteNew(flags.outputFile, append([]byte(header), text...), 0o600); err != nil {
 		return err
 	}
 

@@ -119,8 +119,13 @@ func read(r io.Reader) (History, error) {
 // Save writes the history to a file, which is compressed if its name ends in ".gz". It creates missing
 // directories.
 func (h History) Save(path string) error {
-	if err := h.save(filepath.Dir(path), filepath.Base(path)); err != nil {
-		return fmt.Errorf("cannot save history %s: %w", path, err)
+	return h.SaveIn(filepath.Dir(path), filepath.Base(path))
+}
+
+// SaveIn is like [History.Save], for a path that is relative to dir. It follows no link out of dir.
+func (h History) SaveIn(dir, name string) error {
+	if err := h.save(dir, name); err != nil {
+		return fmt.Errorf("cannot save history %s: %w", filepath.Join(dir, name), err)
 	}
 	return nil
 }
@@ -134,6 +139,9 @@ func (h History) save(dir, name string) error {
 		return err
 	}
 	defer root.Close()
+	if err := root.MkdirAll(filepath.Dir(name), 0o755); err != nil {
+		return err
+	}
 	file, err := atomicfile.New(root, name, 0o644)
 	if err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -258,4 +259,12 @@ func BenchmarkRecorder(b *testing.B) {
 			r.Attempt("p", AnyNode, "id").Done(Confirmed, nil)
 		}
 	})
+}
+
+func TestSaveInFollowsNoLinkOutOfTheDirectory(t *testing.T) {
+	dir, outside := t.TempDir(), t.TempDir()
+	require.NoError(t, sampleHistory().SaveIn(dir, "new/history.gz"))
+	require.NoError(t, os.Symlink(outside, filepath.Join(dir, "link")))
+	require.Error(t, sampleHistory().SaveIn(dir, "link/history.gz"))
+	assert.NoFileExists(t, filepath.Join(outside, "history.gz"))
 }

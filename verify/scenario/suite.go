@@ -114,7 +114,7 @@ func (s Suite) RunAll(ctx context.Context, scenarios iter.Seq[Scenario]) (run re
 
 		if result.Status() != report.Skipped {
 			result.HistoryFile = filepath.Join(historyDir, scenario.Name+".jsonl.gz")
-			if err := h.Save(filepath.Join(s.Dir, result.HistoryFile)); err != nil {
+			if err := h.SaveIn(filepath.Clean(s.Dir), result.HistoryFile); err != nil {
 				return run, err
 			}
 		}

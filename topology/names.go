@@ -153,8 +153,8 @@ func EngineResource(host string) string { return "engine-" + host }
 
 // Environment variables.
 const (
-	// LostVariable is read by the Pulumi program. If it is "1", the program may create a new, empty cluster
-	// even though it can find no trace of the cluster that was deployed earlier.
+	// LostVariable is read by the Pulumi program. If it is "1", the program continues without any data of
+	// the last deployment that it cannot find. If it finds none, it creates a new, empty cluster.
 	LostVariable = "WARREN_LOST"
 	// UpgradeVariable is read by the Pulumi program. If it is "1", the images that the stack's tags currently
 	// point to are deployed instead of the images recorded in the state.

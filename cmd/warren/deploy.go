@@ -96,7 +96,7 @@ func addDeploymentFlags(cmd *cobra.Command, flags *deploy.Options) {
 	cmd.Flags().BoolVar(&flags.Prune, "prune", false,
 		"remove items that are no longer in the definitions files (refused if they have messages or consumers)")
 	cmd.Flags().BoolVar(&flags.Lost, "lost", false,
-		"confirm that all of the stack's containers and volumes are lost, and create a new cluster")
+		"confirm that any data that cannot be found is lost; if none is found, create a new cluster")
 }
 
 func newDown(opts *options) *cobra.Command {

@@ -39,14 +39,11 @@ func TestTwoClustersInOneProgram(t *testing.T) {
 // the old volumes with all their messages.
 func TestClustersKeepTheirNames(t *testing.T) {
 	deploy := func(name string) error {
-		// The engine has the volumes of a cluster named "test". Their owner label matches the owner that is
-		// stored in the Pulumi state below, so they belong to the cluster that is being deployed.
-		docker := &enginetest.Fake{VolumeCount: 3,
-			VolumeLabels: map[string]string{topology.LabelOwner: "this state"}}
+		state := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 		return pulumi.RunErr(func(ctx *pulumi.Context) error {
-			_, err := newCluster(ctx, "orders", ClusterArgs{Name: name}, docker)
+			_, err := newCluster(ctx, "orders", ClusterArgs{Name: name, PlainNames: true}, deployedEngine())
 			return err
-		}, pulumitest.WithRecorder(&pulumitest.Recorder{Stashes: map[string]any{"orders-owner": "this state"}}))
+		}, pulumitest.WithRecorder(state))
 	}
 	require.NoError(t, deploy(enginetest.Stack))
 	assert.ErrorContains(t, deploy("renamed"), "this cluster was deployed under the name test")

@@ -110,6 +110,9 @@ func (d *deployment) run(ctx *pulumi.Context) (*Cluster, error) {
 	if err := d.observe(ctx); err != nil {
 		return nil, err
 	}
+	if err := d.Live.CheckData(d.Topology); err != nil {
+		return nil, err
+	}
 	if err := d.register(ctx); err != nil {
 		return nil, err
 	}
@@ -199,7 +202,7 @@ func (d *deployment) readArgs(ctx *pulumi.Context) (err error) {
 // missing images.
 func (d *deployment) observe(ctx *pulumi.Context) error {
 	cluster := d.Topology
-	last, err := preflight.ReadLastDeployment(ctx, cluster.Stack)
+	last, err := preflight.ReadLastDeployment(ctx, cluster.Stack, d.name)
 	if err != nil {
 		return err
 	}
@@ -227,9 +230,6 @@ func (d *deployment) observe(ctx *pulumi.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := preflight.CheckHostChanges(ctx.Context(), cluster, last, preflight.EngineID); err != nil {
-		return err
-	}
 	for _, host := range unreachable {
 		warning := fmt.Sprintf("host %s does not answer, so nothing on it will be changed, and no node will be "+
 			"added or removed. Deploy again when the host is back", host)
@@ -241,7 +241,10 @@ func (d *deployment) observe(ctx *pulumi.Context) error {
 		return err
 	}
 	d.Live, err = preflight.Observe(ctx.Context(), d.Engines, cluster, last, unreachable...)
-	return err
+	if err != nil {
+		return err
+	}
+	return d.Live.LocateData(ctx.Context(), d.Engines, cluster, d.engineAddress)
 }
 
 // showProgress returns a function that shows a line in Pulumi's display until the next line replaces it.
@@ -297,10 +300,6 @@ func (d *deployment) runSelfTest(ctx *pulumi.Context) (topology.SelfTest, error)
 // check runs the preflight checks, issues the certificates, computes the outputs, and plans the changes to
 // the definitions. It returns an error for anything that would make the deployment fail halfway.
 func (d *deployment) check(ctx *pulumi.Context) error {
-	if err := preflight.CheckName(ctx.Context(), d.Engines, d.Topology, d.Owner); err != nil {
-		return err
-	}
-
 	// Read the cluster's definitions while the checks run, because both mostly wait for the engines.
 	d.outputs = d.Topology.Outputs(d.Secrets)
 	var actual *live.State

@@ -159,7 +159,7 @@ func ignoreChangesIf(unreachable bool, opts []pulumi.ResourceOption) []pulumi.Re
 // through the engine's DNS server, which is only available on user-defined networks.
 func (h *dockerHost) newNetwork(ctx *pulumi.Context, name string) (*docker.Network, error) {
 	cluster := h.Topology
-	renewal := h.Live.NetworkRenewal(h.host, cluster.NetworkName(), h.Owner)
+	renewal := h.Live.NetworkRenewal(h.host, cluster.NetworkName())
 	noReplace, err := preventReplacement(ctx, name, "the network "+cluster.NetworkName(),
 		h.Live.InUse(h.host, cluster.NetworkName()))
 	if err != nil {

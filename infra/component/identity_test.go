@@ -43,7 +43,7 @@ func previousOutputs() map[string]any {
 // previousStashes returns the owner and the secrets of the cluster on deployedEngine, as the previous
 // deployment stored them. A stash is a Pulumi resource that only stores a value in the state.
 func previousStashes() map[string]any {
-	return map[string]any{"owner": "0123", "secrets": map[string]any{
+	return map[string]any{"owner": "0123", topology.ProtectResource: true, "secrets": map[string]any{
 		"adminPassword": "admin's", "statsPassword": "stats'", "erlangCookie": "COOKIE",
 	}}
 }
@@ -117,7 +117,7 @@ func TestANewStateDoesNotAdoptResourcesWithoutAnOwner(t *testing.T) {
 func TestADeployedStackThatIsMissingFromTheEngineIsRefused(t *testing.T) {
 	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 	require.ErrorContains(t, deployWith(t, r, &enginetest.Fake{PulumiUsesOtherEngine: true}, nil),
-		"nothing of stack test")
+		"none of its data was found")
 	assert.Empty(t, r.OfType(pulumitest.Volume))
 	assert.Empty(t, r.OfType(pulumitest.Container))
 }

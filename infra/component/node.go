@@ -2,6 +2,7 @@ package component
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -70,7 +71,7 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 	})
 	// The node also waits until the container of its host's trial node has been created.
 	dependencies := append(slices.Clip(args.dependsOn), created(args.trial))
-	if args.Live.IsMoving(args.Topology, args.node) {
+	if _, moves := args.Live.MovesFrom(args.node); moves {
 		// When a node moves to another host, Pulumi deletes the old volume, and with it the old container, before
 		// it calls any hook. A hook would be too late to stop the node gracefully, so removeOld runs as a
 		// dependency of the node's resources instead.
@@ -136,8 +137,9 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 	}
 
 	oldEngine := a.engine
-	if a.Live.IsMoving(cluster, a.node) {
-		docker, err := engine.Connect(a.Live.Last.HostOf(a.node))
+	oldHost, moves := a.Live.MovesFrom(a.node)
+	if moves {
+		docker, err := engine.Connect(oldHost)
 		if err != nil {
 			return err
 		}
@@ -155,6 +157,11 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 	if _, err := stopContainer(ctx, oldEngine, cluster.JoinJobName(a.node), cluster.Stack, a.Owner); err != nil {
 		return err
 	}
+	if moves {
+		if err := a.stopForMove(ctx, oldEngine); err != nil {
+			return err
+		}
+	}
 	if err := removeContainer(ctx, oldEngine, containerName, cluster.Stack, a.Owner); err != nil {
 		return err
 	}
@@ -162,11 +169,30 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 	// Live.Last is the last deployment, so this is the node's data directory on its previous host, if it had
 	// one.
 	oldDirectory := a.Live.Last.Data[a.node.Name].Path
-	if oldDirectory == "" || !a.Live.IsMoving(cluster, a.node) {
+	if oldDirectory == "" || !moves {
 		return nil
 	}
 	// The node is about to become a voter on another host, so it must never start with its old data again.
 	return datadir.Host{Docker: oldEngine, Image: cluster.Image, Owner: a.Owner}.Retire(ctx, oldDirectory)
+}
+
+// stopForMove stops a node whose data is about to be deleted from its old host. If the other nodes turn out not
+// to have that data, for example because a client has just declared a classic queue, it starts the node again
+// and returns an error.
+func (a nodeArgs) stopForMove(ctx context.Context, oldEngine *engine.Client) error {
+	old, err := stopContainer(ctx, oldEngine, a.Topology.ContainerName(a.node), a.Topology.Stack, a.Owner)
+	if err != nil {
+		return err
+	}
+	err = a.Live.AwaitDisposable(ctx, a.Engines, a.Topology, a.node.Name)
+	if err == nil {
+		return nil
+	}
+	err = fmt.Errorf("%w. Fix the cause or restore the previous settings, and deploy again", err)
+	if old != nil && old.State.Running {
+		return errors.Join(err, oldEngine.Start(context.WithoutCancel(ctx), old.ID))
+	}
+	return err
 }
 
 // baseContainerArgs returns the container arguments that a node and its trial node share.

@@ -404,7 +404,7 @@ func (s *Stack) checkEmpty(ctx context.Context, volumes []nodeVolume, replace []
 		return err
 	}
 
-	previousHosts := st.lastDeployment().Hosts
+	previousHosts := st.lastDeployment().Engines()
 	unreachable := preflight.Unreachable(ctx, previousHosts)
 	previousHosts = slices.DeleteFunc(previousHosts, func(h topology.Host) bool {
 		return slices.Contains(unreachable, h.Name)

@@ -122,10 +122,8 @@ func (st state) lastDeployment() (last preflight.LastDeployment) {
 	}
 	for _, provider := range st.ofType(providerType) {
 		name := provider.host()
-		inputs := provider.object("inputs")
 		if name != "" && !slices.ContainsFunc(last.Hosts, func(h topology.Host) bool { return h.Name == name }) {
-			last.Hosts = append(last.Hosts,
-				topology.Host{Name: name, Engine: inputs.text("host"), CertPath: inputs.text("certPath")})
+			last.Hosts = append(last.Hosts, preflight.HostOfProvider(name, provider.object("inputs")))
 		}
 	}
 	return last

@@ -62,6 +62,7 @@ func (s *LiveState) adoptableVolumes(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster,
 ) ([]volume.Volume, error) {
 	var volumes []volume.Volume
+	s.adoptable = map[ObjectKey]bool{}
 	for _, n := range cluster.Nodes {
 		r, _ := s.DataRequest(cluster, n)
 		if r.Directory == "" || r.LastToken == "" || s.volumes[ObjectKey{n.Host, r.Volume}] ||
@@ -74,6 +75,7 @@ func (s *LiveState) adoptableVolumes(
 			return nil, fmt.Errorf("%w%s", err, OnHost(n.Host))
 		}
 		if hasData {
+			s.adoptable[ObjectKey{n.Host, n.Name}] = true
 			volumes = append(volumes, volume.Volume{
 				Labels: map[string]string{topology.LabelRole: topology.RoleNode, topology.LabelNode: n.Name},
 			})

@@ -111,9 +111,16 @@ func (s *LiveState) generation(key ObjectKey, increment bool) string {
 // The planner decides this in [plan.Action.MayBootstrap]. If that value is unknown, an existing container
 // keeps its current mark, and a new container is marked. A lost container is treated like a new one,
 // because it will be replaced and data may have been written since it was created.
+//
+// The planner allows a new cluster whenever it sees no data, but it cannot see the data of stopped nodes. Once
+// the stack has formed a cluster, that permission therefore counts only if the operator has confirmed the loss.
 func (s *LiveState) HadData(cluster *topology.Cluster, n topology.Node, group Group) bool {
 	c, exists := s.Containers[ObjectKey{n.Host, cluster.ContainerName(n)}]
-	return !group.Action.MayBootstrap.Or(exists && !c.HadData && !c.Lost)
+	mayBootstrap := group.Action.MayBootstrap
+	if mayBootstrap.Is(true) && s.Last.Formed && !s.lossConfirmed {
+		mayBootstrap = plan.Maybe[bool]{}
+	}
+	return !mayBootstrap.Or(exists && !c.HadData && !c.Lost)
 }
 
 // OpenFileLimit returns the open file limit of the running nodes on a host, or 0 if none is running. The

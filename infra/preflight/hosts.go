@@ -92,12 +92,17 @@ func ConnectIfReachable(ctx context.Context, host topology.Host) (*engine.Client
 
 // Unreachable returns the names of the hosts whose engines do not respond.
 func Unreachable(ctx context.Context, hosts []topology.Host) (names []string) {
-	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
-	defer cancel()
 	errs := make([]error, len(hosts))
 	var wg sync.WaitGroup
 	for i, h := range hosts {
-		wg.Go(func() { _, errs[i] = EngineID(ctx, h) })
+		wg.Go(func() {
+			docker, err := ConnectIfReachable(ctx, h)
+			if err != nil {
+				errs[i] = err
+				return
+			}
+			docker.Close()
+		})
 	}
 	wg.Wait()
 	for i, h := range hosts {
@@ -110,7 +115,7 @@ func Unreachable(ctx context.Context, hosts []topology.Host) (names []string) {
 
 // LostHosts returns the names of the lost hosts. A host is lost if it was in the last deployment, is
 // unreachable, and is not in kept, the hosts that warren:hosts lists now. The resources of a lost host must
-// be removed from Pulumi's state, as [CheckHostChanges] explains. LostHosts returns an error if removing
+// be removed from Pulumi's state, as removedHostProblems explains. LostHosts returns an error if removing
 // them would lose the cluster's data, or if such a host may still be up, because its nodes would then keep
 // running unnoticed.
 func LostHosts(ctx context.Context, last LastDeployment, kept []topology.Host) ([]string, error) {
@@ -175,116 +180,24 @@ func engineListens(ctx context.Context, h topology.Host) bool {
 	}
 }
 
-// EngineID returns the ID of a host's Docker engine.
-func EngineID(ctx context.Context, host topology.Host) (string, error) {
-	docker, err := engine.Connect(host)
-	if err != nil {
-		return "", err
-	}
-	defer docker.Close()
-	info, err := docker.Info(ctx)
-	return info.ID, err
-}
-
-// engineIDFunc is the type of [EngineID], so that tests can pass a fake instead.
-type engineIDFunc func(context.Context, topology.Host) (string, error)
-
-// CheckHostChanges checks the hosts of the last deployment that are no longer in the stack, or whose name
-// now refers to a different machine. The error is an *Error.
-//
-// A removed host that still responds is not a problem, because Pulumi deletes its resources. If the host is
-// lost, Pulumi would fail halfway, so its resources must first be removed from the state. If the host was
-// only renamed, Pulumi would also fail, because the resources that it wants to create there already exist.
-func CheckHostChanges(
-	ctx context.Context, cluster *topology.Cluster, last LastDeployment, identify engineIDFunc,
-) error {
-	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
-	defer cancel()
-	var mu sync.Mutex // mu guards problems.
-	var problems []string
-	addProblem := func(format string, args ...any) {
-		mu.Lock()
-		defer mu.Unlock()
-		problems = append(problems, fmt.Sprintf(format, args...))
-	}
-
-	var wg sync.WaitGroup
-	for _, h := range last.RemovedHosts(cluster) {
-		wg.Go(func() {
-			id, err := identify(ctx, h)
-			if err != nil {
-				addProblem("host %s is not in warren:hosts any more, and its engine does not answer (%v), so Pulumi "+
-					"cannot delete the stack's resources there: start the host. If it is lost, run `warren up --stack "+
-					"%s`, which removes it from Pulumi's state first", h.Name, err, cluster.Stack)
-				return
-			}
-			if name := newNameOf(ctx, h, id, cluster, last, identify); name != "" {
-				addProblem("host %s is now called %s in warren:hosts. Pulumi would fail to create resources that the "+
-					"host already has: change its name back to %[1]s", h.Name, name)
-			}
-		})
-	}
-	for _, swap := range swappedHosts(cluster, last) {
-		addProblem("host %s now has the engine or the address that host %s had. Its node would start with the "+
-			"data of another node. In warren:hosts, give each machine its old name back", swap[0], swap[1])
-	}
-	for _, previous := range last.Hosts {
-		current := cluster.Host(previous.Name)
-		if current.Name == "" || current.Engine == previous.Engine {
+// removedHostProblems checks that Pulumi can delete the resources on the hosts that are no longer in the stack.
+// If such a host is lost, Pulumi would fail halfway, so its resources must first be removed from the state. If
+// the host was only renamed, Pulumi would fail because the resources that it creates there already exist.
+func (s *LiveState) removedHostProblems(cluster *topology.Cluster) (problems []string) {
+	for _, h := range s.Last.RemovedHosts(cluster) {
+		removed := s.previousSite(h.Name)
+		if removed == nil {
+			problems = append(problems, fmt.Sprintf("host %s is not in warren:hosts any more, and its engine at %s "+
+				"does not answer, so Pulumi cannot delete the stack's resources there: start the host. If it is lost, "+
+				"run `warren up --stack %s`, which removes it from Pulumi's state first", h.Name, h.Engine, cluster.Stack))
 			continue
 		}
-		wg.Go(func() {
-			previousID, previousErr := identify(ctx, previous)
-			currentID, currentErr := identify(ctx, current)
-			if previousErr == nil && currentErr == nil && previousID != currentID {
-				addProblem("host %s is now a different machine, at %[3]s, but the old machine still answers at %[2]s "+
-					"and would keep running its node. Give the new host another name", previous.Name, previous.Engine,
-					current.Engine)
-			}
-		})
-	}
-	wg.Wait()
-
-	if len(problems) > 0 {
-		slices.Sort(problems)
-		return &Error{problems}
-	}
-	return nil
-}
-
-// swappedHosts finds the hosts that now have the engine or address that a different host had in the last
-// deployment. Each pair contains the name of the host and the name of that other host. Both names are still
-// in the stack, so neither host counts as removed.
-func swappedHosts(cluster *topology.Cluster, last LastDeployment) (pairs [][2]string) {
-	for _, current := range cluster.Hosts {
-		for _, previous := range last.Hosts {
-			nameExistedBefore := slices.ContainsFunc(last.Hosts,
-				func(h topology.Host) bool { return h.Name == current.Name })
-			sameMachine := previous.Engine == current.Engine || previous.Address == current.Address
-			if nameExistedBefore && previous.Name != current.Name && sameMachine {
-				pairs = append(pairs, [2]string{current.Name, previous.Name})
+		for _, at := range s.sites {
+			if at.current && at.networkID != "" && at.networkID == removed.networkID {
+				problems = append(problems, fmt.Sprintf("host %s is now called %s in warren:hosts. Pulumi would fail to "+
+					"create resources that the host already has: change its name back to %[1]s", h.Name, at.host.Name))
 			}
 		}
 	}
-	return pairs
-}
-
-// newNameOf returns the new name of a host whose old name is no longer in the stack. id is the host's
-// engine ID. It returns an empty string if the host was really removed. The address must match as well as
-// the engine ID, because machines that were cloned from the same template share an engine ID.
-func newNameOf(
-	ctx context.Context, removed topology.Host, id string, cluster *topology.Cluster, last LastDeployment,
-	identify engineIDFunc,
-) string {
-	for _, h := range cluster.Hosts {
-		nameExistedBefore := slices.ContainsFunc(last.Hosts,
-			func(old topology.Host) bool { return old.Name == h.Name })
-		if nameExistedBefore || h.Address != removed.Address {
-			continue
-		}
-		if otherID, err := identify(ctx, h); err == nil && otherID == id {
-			return h.Name
-		}
-	}
-	return ""
+	return problems
 }

@@ -1,7 +1,6 @@
 package preflight
 
 import (
-	"context"
 	"errors"
 	"testing"
 
@@ -73,71 +72,4 @@ func TestAFirstDeploymentNamesTheProblemsOfTheOtherHostsToo(t *testing.T) {
 	require.ErrorContains(t, err, "host h3 does not answer")
 	assert.ErrorContains(t, err, "host h1: ")
 	assert.ErrorContains(t, err, "warren:memoryLimit")
-}
-
-func TestCheckHostChanges(t *testing.T) {
-	host := func(name, engine string) topology.Host { return topology.Host{Name: name, Engine: engine} }
-	current := threeHosts() // h1 is at ssh://a, h2 at ssh://b, and h3 at ssh://c.
-	for name, c := range map[string]struct {
-		previous []topology.Host
-		// ids maps the addresses of the engines that respond to their engine IDs.
-		ids     map[string]string
-		wantErr string
-	}{
-		"nothing has changed": {previous: current},
-		"a removed host responds": {
-			previous: append(threeHosts(), host("h4", "ssh://d")), ids: map[string]string{"ssh://d": "4"},
-		},
-		"a removed host is lost": {
-			previous: append(threeHosts(), host("h4", "ssh://d")), wantErr: "host h4 is not in warren:hosts any more",
-		},
-		"a host was renamed": {
-			previous: []topology.Host{{Name: "node-a", Engine: "ssh://a", Address: current[0].Address}},
-			ids:      map[string]string{"ssh://a": "1", "ssh://b": "2"}, wantErr: "host node-a is now called h1",
-		},
-		// Cloned machines share an engine ID, so h4 must not be mistaken for an old name of h1.
-		"a removed host was cloned from the same template": {
-			previous: append(threeHosts(), host("h4", "ssh://d")),
-			ids:      map[string]string{"ssh://a": "1", "ssh://d": "1"},
-		},
-		"two hosts were swapped": {
-			previous: []topology.Host{
-				{Name: "h1", Engine: current[0].Engine, Address: current[0].Address},
-				{Name: "h2", Engine: current[2].Engine, Address: current[2].Address},
-				{Name: "h3", Engine: current[1].Engine, Address: current[1].Address},
-			},
-			ids:     map[string]string{"ssh://a": "1", "ssh://b": "1", "ssh://c": "1"},
-			wantErr: "now has the engine or the address that host",
-		},
-		"a host has a new engine address": {
-			previous: []topology.Host{host("h1", "tcp://a:1")},
-			ids:      map[string]string{"tcp://a:1": "1", "ssh://a": "1"},
-		},
-		"a lost host was replaced under the same name": {
-			previous: []topology.Host{host("h1", "tcp://a:1")}, ids: map[string]string{"ssh://a": "1"},
-		},
-		"a running host was replaced under the same name": {
-			previous: []topology.Host{host("h1", "tcp://a:1")},
-			ids:      map[string]string{"tcp://a:1": "0", "ssh://a": "1"},
-			wantErr:  "Give the new host another name",
-		},
-	} {
-		cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: current})
-		require.NoError(t, err)
-		engineID := func(_ context.Context, h topology.Host) (string, error) {
-			if id, ok := c.ids[h.Engine]; ok {
-				return id, nil
-			}
-			return "", errors.New("no route")
-		}
-		err = CheckHostChanges(t.Context(), cluster, LastDeployment{Deployed: true, Hosts: c.previous}, engineID)
-		if c.wantErr == "" {
-			assert.NoError(t, err, name)
-			continue
-		}
-		var problems *Error
-		require.ErrorAs(t, err, &problems, name)
-		require.NotEmpty(t, problems.Problems, name)
-		assert.Contains(t, problems.Problems[0], c.wantErr, name)
-	}
 }

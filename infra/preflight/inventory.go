@@ -26,6 +26,8 @@ type ObjectKey struct{ Host, Name string }
 // each missing object a renewal token. The token is a value that cannot be in the state yet, so Pulumi
 // creates the object again.
 type inventory struct {
+	// objects maps the name of each reachable host to the objects that its engine has listed.
+	objects map[string]stackObjects
 	// volumes and networks are the sets of the stack's existing volumes and networks.
 	volumes, networks map[ObjectKey]bool
 	// images maps a host and an image reference to the ID of that image on that host.
@@ -38,7 +40,7 @@ type inventory struct {
 func newInventory(now time.Time) inventory {
 	return inventory{
 		volumes: map[ObjectKey]bool{}, networks: map[ObjectKey]bool{}, images: map[ObjectKey]string{},
-		renewalToken: fmt.Sprint(now.Unix()),
+		objects: map[string]stackObjects{}, renewalToken: fmt.Sprint(now.Unix()),
 	}
 }
 
@@ -79,6 +81,7 @@ func listObjects(
 
 // addObjects records the objects that were found on a host.
 func (s *LiveState) addObjects(host string, objects stackObjects) {
+	s.objects[host] = objects
 	for _, c := range objects.containers {
 		s.Containers[ObjectKey{host, containerName(c)}] = parseContainer(c)
 		s.resources = append(s.resources, resource{"container " + containerName(c), c.Labels})
@@ -139,14 +142,8 @@ func (s *LiveState) VolumeRenewal(host, name string) string {
 	return s.renewalTokenFor(host, s.volumes[ObjectKey{host, name}])
 }
 
-// NetworkRenewal is like VolumeRenewal for a network, with one exception. If a stack runs on a single
-// Docker engine, and that engine has no objects that belong to owner, Warren may be connected to the wrong
-// engine. The network is then not renewed, so that it keeps the ID that is in Pulumi's state. CheckEngine
-// uses that ID to detect a wrong engine.
-func (s *LiveState) NetworkRenewal(host, name, owner string) string {
-	if host == "" && !s.hasResourcesOf(owner) && !s.lossConfirmed {
-		return ""
-	}
+// NetworkRenewal is like VolumeRenewal for a network.
+func (s *LiveState) NetworkRenewal(host, name string) string {
 	return s.renewalTokenFor(host, s.networks[ObjectKey{host, name}])
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/url"
 	"reflect"
 	"slices"
@@ -21,6 +22,10 @@ import (
 type LastDeployment struct {
 	// Deployed is true if the stack has been deployed since it was created or last destroyed.
 	Deployed bool
+	// HadVolumes is true if a deployment has created a data volume, and Formed is true if the nodes have also
+	// formed a cluster. A first deployment that fails records its outputs, but may have done neither. Only
+	// [ReadLastDeployment] sets these fields.
+	HadVolumes, Formed bool
 	// Version is the version of Warren that performed the deployment.
 	Version string
 	// Owner identifies the Pulumi state, and is a label on the stack's Docker objects. It is empty before the
@@ -33,6 +38,9 @@ type LastDeployment struct {
 	Data map[string]DataDirectory
 	// Hosts lists the stack's hosts.
 	Hosts []topology.Host
+	// Engine is the configured engine address of a stack without hosts. It is empty if the environment selected
+	// the engine.
+	Engine string
 	// Series is the RabbitMQ release series.
 	Series string
 	// SelfTest is the result of the self-test of the deployed image.
@@ -42,13 +50,75 @@ type LastDeployment struct {
 }
 
 // ReadLastDeployment reads the last deployment of the named cluster from the Pulumi state of the current
-// stack. It returns an error if the cluster was deployed by a development build that predates Warren's
-// first release.
-func ReadLastDeployment(ctx *pulumi.Context, clusterName string) (LastDeployment, error) {
+// stack. resourceName returns the Pulumi name of a part of the cluster, such as [topology.OwnerResource].
+//
+// It returns an error if the cluster was deployed under another name, or by a development build that predates
+// Warren's first release.
+func ReadLastDeployment(
+	ctx *pulumi.Context, clusterName string, resourceName func(part string) string,
+) (LastDeployment, error) {
 	resources, err := readTypes(ctx)
 	if err != nil {
 		return LastDeployment{}, err
 	}
+	outputs, err := readClusterOutputs(ctx, resources, clusterName, resourceName(topology.OwnerResource))
+	if err != nil {
+		return LastDeployment{}, err
+	}
+	last := ParseLastDeployment(outputs)
+	if !last.Deployed {
+		return last, nil
+	}
+	if !hasReleasedFormat(outputs) {
+		return LastDeployment{}, fmt.Errorf("stack %s was deployed by a development build of Warren, and this "+
+			"version cannot update it without risking its volumes. The cluster was not changed. Either keep using "+
+			"the build that deployed it, or deploy a new stack and move the messages there with `warren migrate`",
+			clusterName)
+	}
+	if outputs["stack"] != clusterName {
+		return LastDeployment{}, fmt.Errorf("this cluster was deployed under the name %s, which is part of the "+
+			"names of its containers and volumes. As %s it would get new volumes, and the old volumes would be "+
+			"deleted with all messages. Restore the previous name, using `warren pulumi stack rename` if the stack "+
+			"was renamed", outputs["stack"], clusterName)
+	}
+
+	// The outputs do not show how far an unfinished deployment got, but its resources do.
+	for _, urn := range slices.Sorted(maps.Keys(resources)) {
+		name := nameInURN(urn)
+		switch resources[urn].Type {
+		case "pulumi:index:Stash":
+			// The protect resource is created as soon as the cluster serves clients.
+			if name == resourceName(topology.ProtectResource) {
+				last.Formed = true
+				last.HadVolumes = true
+			}
+		case "docker:index/volume:Volume":
+			isVolumeOf := func(node string) bool { return name == resourceName(node)+topology.VolumeSuffix }
+			if slices.ContainsFunc(last.Nodes, isVolumeOf) {
+				last.HadVolumes = true
+			}
+		case "pulumi:providers:docker":
+			hostName, isHost := strings.CutPrefix(name, resourceName(topology.EngineResource("")))
+			isListed := slices.ContainsFunc(last.Hosts, func(h topology.Host) bool { return h.Name == hostName })
+			if !isHost || isListed || !strings.Contains(urn, topology.ClusterType) {
+				continue
+			}
+			provider, err := readOutputs(ctx, urn)
+			if err != nil {
+				return LastDeployment{}, err
+			}
+			last.Hosts = append(last.Hosts, HostOfProvider(hostName, provider))
+		}
+	}
+	return last, nil
+}
+
+// readClusterOutputs returns the outputs of the cluster that has the given name, or else of the cluster whose
+// owner is stored in the stash ownerStash. It returns nil if the state has no such cluster.
+func readClusterOutputs(
+	ctx *pulumi.Context, resources map[string]resourceType, clusterName, ownerStash string,
+) (map[string]any, error) {
+	byOwner := map[string]map[string]any{}
 	// The outputs are normally found on the cluster component. The stack's root resource is searched as well,
 	// so that a stack that only has its outputs there is not mistaken for a new one.
 	for _, wanted := range []string{topology.ClusterType, "pulumi:pulumi:Stack"} {
@@ -58,24 +128,42 @@ func ReadLastDeployment(ctx *pulumi.Context, clusterName string) (LastDeployment
 			}
 			outputs, err := readOutputs(ctx, urn)
 			if err != nil {
-				return LastDeployment{}, err
+				return nil, err
 			}
-			if outputs["stack"] != clusterName {
-				continue
+			if outputs["stack"] == clusterName {
+				return outputs, nil
 			}
-			last := ParseLastDeployment(outputs)
-			if last.Deployed && !hasReleasedFormat(outputs) {
-				return LastDeployment{}, fmt.Errorf("stack %s was deployed by a development build of Warren, and this "+
-					"version cannot update it without risking its volumes. The cluster was not changed. Either keep "+
-					"using the "+
-					"build that deployed it, or deploy a new stack and move the messages there with `warren migrate`",
-					clusterName)
+			if owner, _ := outputs["owner"].(string); owner != "" && byOwner[owner] == nil {
+				byOwner[owner] = outputs
 			}
-			return last, nil
 		}
 	}
-	return LastDeployment{}, nil
+	stashes, err := ReadStashes(ctx, func(name string) bool { return name == ownerStash })
+	if err != nil {
+		return nil, err
+	}
+	return byOwner[stashes[ownerStash]], nil
 }
+
+// HostOfProvider returns the named host as far as the properties of its Docker provider describe it.
+func HostOfProvider(name string, properties map[string]any) topology.Host {
+	host := topology.Host{Name: name}
+	host.Engine, _ = properties["host"].(string)
+	host.CertPath, _ = properties["certPath"].(string)
+	// Depending on the provider's version, a list is stored either as such or as JSON text.
+	switch options := properties["sshOpts"].(type) {
+	case string:
+		_ = json.Unmarshal([]byte(options), &host.SSHOptions) // Without its options, the host does not answer.
+	case []any:
+		for _, option := range options {
+			host.SSHOptions = append(host.SSHOptions, fmt.Sprint(option))
+		}
+	}
+	return host
+}
+
+// nameInURN returns the name of the resource that a URN identifies.
+func nameInURN(urn string) string { return urn[strings.LastIndex(urn, "::")+len("::"):] }
 
 // hasReleasedFormat reports whether a cluster's outputs have the format of Warren's first release. Some
 // earlier development builds declared different resources, which Pulumi would now replace or delete. The
@@ -106,7 +194,7 @@ func ReadStashes(ctx *pulumi.Context, wanted func(name string) bool) (map[string
 		if r.Type != "pulumi:index:Stash" {
 			continue
 		}
-		name := urn[strings.LastIndex(urn, "::")+len("::"):]
+		name := nameInURN(urn)
 		if !wanted(name) {
 			continue
 		}
@@ -190,9 +278,9 @@ func retryIncompleteState(ctx context.Context, read func() error) error {
 // ParseLastDeployment extracts the last deployment from a cluster's outputs.
 func ParseLastDeployment(outputs map[string]any) LastDeployment {
 	var out struct {
-		Owner, WarrenVersion    string
-		AMQPURL, RabbitMQSeries string
-		Nodes                   []struct {
+		Owner, WarrenVersion, Engine string
+		AMQPURL, RabbitMQSeries      string
+		Nodes                        []struct {
 			Name, NodeName, Host, DataDirectory, DataToken string
 			DataOnOwnDisk                                  bool
 		}
@@ -203,7 +291,7 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 	_ = json.Unmarshal(text, &out)   // An output with an unexpected type is skipped.
 	last := LastDeployment{
 		Version: out.WarrenVersion, Owner: out.Owner, Hosts: out.Hosts, Series: out.RabbitMQSeries,
-		SelfTest: out.SelfTest,
+		SelfTest: out.SelfTest, Engine: out.Engine,
 	}
 	if u, err := url.Parse(out.AMQPURL); err == nil {
 		last.AMQPUser = u.User.Username()
@@ -259,10 +347,13 @@ func (l LastDeployment) RemovesOrMoves(cluster *topology.Cluster) bool {
 		slices.ContainsFunc(cluster.Nodes, l.wasOnAnotherHost)
 }
 
-// HostOf returns the host that a node was on in the last deployment.
-func (l LastDeployment) HostOf(n topology.Node) topology.Host {
-	previous := &topology.Cluster{Config: topology.Config{Hosts: l.Hosts}}
-	return previous.Host(l.NodeHosts[n.Name])
+// Engines returns the hosts of the last deployment. For a deployed stack without hosts, it returns an unnamed
+// host that stands for the stack's engine.
+func (l LastDeployment) Engines() []topology.Host {
+	if !l.Deployed {
+		return l.Hosts
+	}
+	return hostsOrEngine(l.Hosts, l.Engine)
 }
 
 // wasOnAnotherHost reports whether a node was on a different host in the last deployment.

@@ -36,14 +36,18 @@ type LiveState struct {
 	// Unreachable lists the hosts whose engines do not respond. Their objects are missing from the other
 	// fields.
 	Unreachable []string
-	// lossConfirmed is true if the operator has confirmed that the whole cluster is lost, by setting the
-	// environment variable [topology.LostVariable].
+	// lossConfirmed is true if the operator has confirmed that any data that cannot be found is lost, by
+	// setting the environment variable [topology.LostVariable].
 	lossConfirmed bool
 	// resources lists the stack's containers, volumes and networks with their labels.
 	resources []resource
 	inventory
 	// dataDirectories maps node names to the data directories that the nodes will have after this deployment.
 	dataDirectories map[string]DataDirectory
+	// adoptable contains the nodes, by host and name, that have lost their volume but not their data directory.
+	adoptable map[ObjectKey]bool
+	// sites lists the engines of this deployment and of the last deployment. LocateData sets it.
+	sites []*site
 }
 
 // Container describes one of the stack's containers.

@@ -23,9 +23,6 @@ type Group struct {
 // not compare the stack's Erlang cookie and owner with those of the existing nodes, because the stack's
 // values may not be known yet. [Check] does that.
 func (s *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
-	if err := s.checkNodeMoves(cluster); err != nil {
-		return nil, err
-	}
 	decision, err := s.plan(cluster)
 	if err != nil {
 		return nil, err
@@ -70,9 +67,6 @@ func (s *LiveState) plan(cluster *topology.Cluster, replacedNodes ...plan.NodeNa
 // Problems returns the reasons why the planner refuses a deployment or cannot plan it yet, and reports
 // objects that belong to another Pulumi state.
 func (s *LiveState) Problems(cluster *topology.Cluster, desired plan.Desired) []string {
-	if err := s.checkNodeMoves(cluster); err != nil {
-		return []string{err.Error()}
-	}
 	s.addHostChanges(cluster, &desired)
 	view, foreign := s.withOwners(desired.Owner)
 	texts := decisionProblems(plan.Plan(view, desired))
@@ -104,40 +98,10 @@ func (s *LiveState) addHostChanges(cluster *topology.Cluster, desired *plan.Desi
 		if s.IsUnreachable(n.Host) {
 			desired.Unreachable = append(desired.Unreachable, name)
 		}
-		if s.IsMoving(cluster, n) {
+		if _, moves := s.MovesFrom(n); moves {
 			desired.MovedNodes = append(desired.MovedNodes, name)
 		}
 	}
-}
-
-// IsMoving reports whether a node still has to move to another host. It returns false if an unfinished
-// deployment has already moved the node, which is the case if the node's container exists on the new host
-// and not on the old one.
-func (s *LiveState) IsMoving(cluster *topology.Cluster, n topology.Node) bool {
-	name := cluster.ContainerName(n)
-	_, onNewHost := s.Containers[ObjectKey{n.Host, name}]
-	_, onOldHost := s.Containers[ObjectKey{s.Last.NodeHosts[n.Name], name}]
-	return s.Last.wasOnAnotherHost(n) && (onOldHost || !onNewHost)
-}
-
-// checkNodeMoves returns an error if nodes would move to hosts that already run other nodes of the stack.
-// The data of the moving nodes would be deleted, and they could not start on the new hosts.
-func (s *LiveState) checkNodeMoves(cluster *topology.Cluster) error {
-	var moves []string
-	for _, n := range cluster.Nodes {
-		for _, other := range s.Last.Nodes {
-			if s.IsMoving(cluster, n) && other != n.Name && s.Last.NodeHosts[other] == n.Host {
-				moves = append(moves, fmt.Sprintf("%s from host %s to host %s, where %s is", n.Name,
-					s.Last.NodeHosts[n.Name], n.Host, other))
-			}
-		}
-	}
-	if len(moves) == 0 {
-		return nil
-	}
-	return fmt.Errorf("the order of warren:hosts would move %s. Keep each host at its position in the list, "+
-		"and put a new host at the position of the host that it replaces. Alternatively, set `host` for each "+
-		"node in warren:nodes", strings.Join(moves, "; "))
 }
 
 // node returns the observed state of a node, or the zero value if the node was not observed.

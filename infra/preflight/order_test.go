@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -48,9 +47,9 @@ func TestMissingObjectsAreRenewed(t *testing.T) {
 		require.NoError(t, err)
 		assert.Greater(t, number, aMinuteAgo)
 	}
-	// No object is named "none", and "0123" is an arbitrary owner.
+	// No object is named "none".
 	assertRenewed(live.VolumeRenewal("h1", "none"))
-	assertRenewed(live.NetworkRenewal("h1", cluster.NetworkName(), "0123"))
+	assertRenewed(live.NetworkRenewal("h1", cluster.NetworkName()))
 	assertRenewed(live.Generation("h2", cluster.ContainerName(cluster.Nodes[1])))
 	assert.Equal(t, "1", live.Generation("h1", cluster.ContainerName(cluster.Nodes[0])), "the container exists")
 	assertRenewed(live.Generation("h2", cluster.ContainerName(cluster.Nodes[0])))
@@ -68,61 +67,15 @@ func TestMissingObjectsAreRenewed(t *testing.T) {
 func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 	cluster := threeHostCluster(t)
 	nodes := enginetest.Nodes("healthy", "healthy")
-	// observe observes the stack while h3 is unreachable and rabbit1's agent reports that rabbit3 is down.
-	// onH2 lists the containers on h2, and nodeHosts maps nodes to their hosts in the last deployment.
-	observe := func(onH2 []container.Summary, nodeHosts map[string]string) *LiveState {
-		group := engine.Group{
-			(&enginetest.Fake{Containers: nodes[:1],
-				Run: enginetest.Prints(agentView(t, "rabbit@rabbit3"))}).ClientFor("h1"),
-			(&enginetest.Fake{Containers: onH2}).ClientFor("h2"),
-		}
-		live, err := Observe(t.Context(), group, cluster, LastDeployment{Deployed: true,
-			Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, NodeHosts: nodeHosts}, "h3")
-		require.NoError(t, err)
-		return live
-	}
-	// In the last deployment, rabbit2 was on host h9.
-	previousHosts := map[string]string{"rabbit2": "h9"}
-	assert.True(t, observe(nil, previousHosts).IsMoving(cluster, cluster.Nodes[1]))
-	assert.False(t, observe(nodes[1:], previousHosts).IsMoving(cluster, cluster.Nodes[1]),
-		"an unfinished deployment has already moved the node")
-
-	live := observe(nodes[1:], nil)
-	_, err := live.Order(cluster)
+	// h3 is unreachable, and rabbit1's agent reports that rabbit3 is down.
+	h1 := &enginetest.Fake{Containers: nodes[:1], Run: enginetest.Prints(agentView(t, "rabbit@rabbit3"))}
+	h2 := &enginetest.Fake{Containers: nodes[1:]}
+	live, err := Observe(t.Context(), engine.Group{h1.ClientFor("h1"), h2.ClientFor("h2")}, cluster,
+		LastDeployment{Deployed: true, Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}}, "h3")
+	require.NoError(t, err)
+	_, err = live.Order(cluster)
 	require.NoError(t, err, "a deployment that replaces no node is allowed")
 	assert.ErrorContains(t, live.CheckReplace(cluster, cluster.Nodes[0]), "rabbit1")
-}
-
-// Reordering the hosts would move nodes to hosts that already run another node. A node cannot start on such
-// a host, and the move would delete the moving node's data. In each case, nodeHosts describes the last
-// deployment, and the new settings put rabbit1 to rabbit3 on h1 to h3.
-func TestReorderingHostsIsRefused(t *testing.T) {
-	cluster := threeHostCluster(t)
-	last := LastDeployment{Deployed: true,
-		Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}}
-	for name, c := range map[string]struct {
-		nodeHosts map[string]string
-		wantErr   string
-	}{
-		"two hosts swapped": {map[string]string{"rabbit1": "h2", "rabbit2": "h1", "rabbit3": "h3"},
-			"rabbit1 from host h2 to host h1, where rabbit2 is; rabbit2 from host h1 to host h2, where rabbit1 is"},
-		"new host at the end": {map[string]string{"rabbit1": "h9", "rabbit2": "h1", "rabbit3": "h2"},
-			"rabbit1 from host h9 to host h1, where rabbit2 is"},
-		"new host in place of the old host": {map[string]string{"rabbit1": "h1", "rabbit2": "h2", "rabbit3": "h9"},
-			""},
-	} {
-		last.NodeHosts = c.nodeHosts
-		live := &LiveState{Last: last}
-		if c.wantErr == "" {
-			assert.NoError(t, live.checkNodeMoves(cluster), name)
-			continue
-		}
-		problems := live.Problems(cluster, Desired(cluster, "", ""))
-		require.Len(t, problems, 1, name)
-		assert.Contains(t, problems[0], c.wantErr, name)
-		_, err := live.Order(cluster)
-		assert.ErrorContains(t, err, c.wantErr, name)
-	}
 }
 
 // rabbit3 moves away from host h9, which is no longer in the stack but is still running. None of the
@@ -140,5 +93,4 @@ func TestANodeThatMovesHasItsData(t *testing.T) {
 	assert.True(t, moved.HasData.Is(true))
 	// "id" is the cluster ID in the report that agentView returns.
 	assert.True(t, moved.ClusterID.Is("id"))
-	assert.True(t, live.IsMoving(cluster, cluster.Nodes[2]), "the node must wait until it can safely be stopped")
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/moby/moby/client"
 
 	"warren/internal/engine"
-	"warren/internal/parallel"
 	"warren/internal/plan"
 	"warren/topology"
 )
@@ -81,14 +80,6 @@ func foreignProblem(resources []string) string {
 		strings.Join(resources, ", the "))
 }
 
-// hasResourcesOf reports whether any engine has a resource that belongs to the state that owner identifies.
-// Another cluster with the same name does not count.
-func (s *LiveState) hasResourcesOf(owner string) bool {
-	return owner != "" && slices.ContainsFunc(s.resources, func(r resource) bool {
-		return s.Last.foreignOwnerOf(r, owner) == ""
-	})
-}
-
 // CheckEngine returns an error if Pulumi deploys to an engine other than the one that [Observe] inspected,
 // which is passed as docker. It only applies to clusters without warren:hosts. networkID is the ID of the
 // cluster's network in Pulumi's state.
@@ -157,28 +148,5 @@ func CheckMachine(ctx context.Context, docker *engine.Client, stack, owner, verb
 // stackNotFoundError returns the error for a deployed stack that has no resources on an engine.
 func stackNotFoundError(docker *engine.Client, stack, verb string) error {
 	return fmt.Errorf("nothing of stack %s is on the Docker engine at %s, although it is in Pulumi's state. "+
-		"%s. Only if its containers and volumes are all lost, with their messages, run `warren %s --stack %[1]s "+
-		"--lost`, or run Pulumi with %[5]s=1", stack, docker.DaemonHost(), wrongEngineAdvice, verb,
-		topology.LostVariable)
-}
-
-// CheckName returns an error if the state that owner identifies has volumes under a different cluster name.
-// Volume names contain the cluster's name, so Pulumi would create new volumes and delete the old volumes
-// with all their messages.
-func CheckName(ctx context.Context, docker engine.Group, cluster *topology.Cluster, owner string) error {
-	return parallel.Each(docker, func(host *engine.Client) error {
-		volumes, err := host.Volumes(ctx, engine.Labeled(topology.LabelOwner+"="+owner))
-		if err != nil {
-			return fmt.Errorf("listing the volumes of cluster %s%s: %w", cluster.Stack, OnHost(host.Host), err)
-		}
-		for _, v := range volumes {
-			if previousName := v.Labels[topology.LabelStack]; previousName != cluster.Stack {
-				return fmt.Errorf("this cluster was deployed under the name %s, which is part of the names of its "+
-					"containers and volumes. As %s it would get new volumes, and the old volumes would be deleted with "+
-					"all messages. Restore the previous name, using `warren pulumi stack rename` if the stack was renamed",
-					previousName, cluster.Stack)
-			}
-		}
-		return nil
-	})
+		"%s. %s", stack, docker.DaemonHost(), wrongEngineAdvice, lostAdvice(stack, verb))
 }

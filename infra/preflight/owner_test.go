@@ -106,31 +106,6 @@ func TestAnEngineWithoutTheNetworkIsRefused(t *testing.T) {
 		"the loss has already been confirmed")
 }
 
-// A missing network is normally not recreated, because its old ID in Pulumi's state is what lets
-// CheckEngine detect a wrong engine. It is only recreated if the operator confirms the loss, or if other
-// resources of the cluster show that the engine is the right one. The resources of another cluster with the
-// same name do not show that.
-func TestTheNetworkIsOnlyRenewedOnTheClustersEngine(t *testing.T) {
-	cluster := threeNodeCluster(t)
-	last := LastDeployment{Deployed: true}
-	// renewal returns the network's renewal token, which is not empty if the network is to be recreated. The
-	// stack has no hosts, so the host name is empty. Its owner is 0123, and 4567 is the owner of another
-	// cluster.
-	renewal := func(docker *enginetest.Fake) string {
-		live, err := Observe(t.Context(), docker.Group(), cluster, last)
-		require.NoError(t, err)
-		return live.NetworkRenewal("", cluster.NetworkName(), "0123")
-	}
-	volumeOf := func(owner string) *enginetest.Fake {
-		return &enginetest.Fake{VolumeCount: 1, VolumeLabels: map[string]string{topology.LabelOwner: owner}}
-	}
-	assert.Empty(t, renewal(&enginetest.Fake{}))
-	assert.Empty(t, renewal(volumeOf("4567")))
-	assert.NotEmpty(t, renewal(volumeOf("0123")))
-	t.Setenv(topology.LostVariable, "1")
-	assert.NotEmpty(t, renewal(&enginetest.Fake{}))
-}
-
 // A first deployment may have been interrupted after it created the network, and someone may then have
 // removed the network.
 func TestALossAfterAnInterruptedFirstDeploymentCanBeConfirmed(t *testing.T) {
@@ -144,5 +119,5 @@ func TestALossAfterAnInterruptedFirstDeploymentCanBeConfirmed(t *testing.T) {
 	require.ErrorContains(t, observe().CheckEngine(t.Context(), docker.Client(), cluster, "id"),
 		"run `warren up --stack test --lost`")
 	t.Setenv(topology.LostVariable, "1")
-	assert.NotEmpty(t, observe().NetworkRenewal("", cluster.NetworkName(), "0123"))
+	assert.NotEmpty(t, observe().NetworkRenewal("", cluster.NetworkName()))
 }

@@ -22,7 +22,6 @@ func (p *planner) deployment() {
 		p.refuseDeletingNodesInOtherClusters()
 		p.refuseBlockedRejoins()
 		p.refuseChangesWhileUnreachable()
-		p.refuseMoves()
 		p.refuseDuplicateNodes()
 		p.orderChanges()
 	}
@@ -357,17 +356,5 @@ func (p *planner) refuseChangesWhileUnreachable() {
 	}
 	if len(needed) > 0 {
 		p.refuse(Refusal{Kind: ChangeWhileUnreachable, Rule: RuleMajority, Nodes: needed})
-	}
-}
-
-// refuseMoves refuses to move a node to another host if it has the only copy of a durable queue. Replicated
-// queues are copied again from their other replicas.
-func (p *planner) refuseMoves() {
-	// The check needs the list of queues. If that could not be read, the decision waits for it.
-	if len(p.Desired.MovedNodes) > 0 && len(p.Members) > 0 && p.waitIfQueuesUnknown() {
-		return
-	}
-	for _, name := range p.Desired.MovedNodes {
-		p.refuseQueues(DurableQueuesOnMove, RuleDurableQueues, name, p.DurableQueuesOnlyOn(name))
 	}
 }

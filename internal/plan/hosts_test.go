@@ -48,25 +48,25 @@ func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 	assert.Contains(t, text, "would be restarted")
 }
 
-// A node that moves to another host leaves its data behind, so it must not have the only copy of a durable
-// queue.
-func TestANodeDoesNotMoveWithADurableClassicQueue(t *testing.T) {
-	node2Moves := desiredStack(plan.ScopeDeployment, 1, 2, 3)
-	node2Moves.MovedNodes = []plan.NodeName{node2Moves.Nodes[1].Name}
-	queuesUnknown := serving(3)
-	queuesUnknown.QueuesKnown = false
-	checkScenarios(t, []scenario{
-		{name: "the node has the only copy of a queue", state: serving(3, classic("invoices", 2)),
-			desired:  node2Moves,
-			refusals: []plan.RefusalKind{plan.DurableQueuesOnMove}},
-		{name: "the queue is on another node", state: serving(3, classic("invoices", 1)), desired: node2Moves,
-			actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form"}},
-		{name: "the queue has replicas on other nodes", state: serving(3, quorum("orders", 1, 2, 3)),
-			desired: node2Moves,
-			actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form"}},
-	})
-	// If the queues could not be listed, the planner must wait instead of allowing the move.
-	assert.NotEmpty(t, plan.Plan(*queuesUnknown, node2Moves).Waiting)
+func TestQueuesDependingOnNodes(t *testing.T) {
+	state := serving(3, classic("here", 2), classic("elsewhere", 1), quorum("three", 1, 2, 3),
+		quorum("two", 1, 2), quorum("one", 2), quorum("other", 1))
+	second := []plan.NodeName{nodeOf(state, 2).Name}
+	queues, known := state.QueuesDependingOn(second)
+	assert.True(t, known)
+	var names []string
+	for _, q := range queues {
+		names = append(names, q.Name)
+	}
+	assert.Equal(t, []string{"here", "two", "one"}, names)
+
+	_, known = state.QueuesDependingOn(append(second, nodeOf(state, 3).Name))
+	assert.False(t, known, "one node of three is no majority")
+	_, known = plan.State{}.QueuesDependingOn(second)
+	assert.False(t, known, "nothing was observed")
+	state.QueuesKnown = false
+	_, known = state.QueuesDependingOn(second)
+	assert.False(t, known, "the queues could not be listed")
 }
 
 // A host that was removed from the stack may still be up, and only unreachable from this machine. If its

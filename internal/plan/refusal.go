@@ -94,9 +94,6 @@ const (
 	// ChangeWhileUnreachable means that some hosts are unreachable, and that the change would restart nodes
 	// that the cluster needs for a majority in the meantime.
 	ChangeWhileUnreachable RefusalKind = "change-while-away"
-	// DurableQueuesOnMove means that a node that is moving to another host has the only copy of some durable
-	// queues.
-	DurableQueuesOnMove RefusalKind = "durable-queues-stay"
 	// RunsElsewhere means that a node is serving, but its container is not on any of the stack's hosts.
 	RunsElsewhere RefusalKind = "runs-elsewhere"
 
@@ -284,13 +281,6 @@ so a rolling restart cannot apply this change. Either
 			"queue or the metadata store would have no majority, or no replica to spare. Start the host, replace "+
 			"it in warren:hosts, or undo the change. Nothing was changed.",
 			joinWithAnd(r.Nodes), plural(len(r.Nodes), "it", "any of them"))
-	},
-	DurableQueuesOnMove: func(r Refusal) string {
-		return fmt.Sprintf("%s cannot move to another host: it has the only copy of %s, whose messages would be "+
-			"deleted with the old container. Move %s, or delete the queues that you do not need. These commands "+
-			"delete a queue only if it is empty and unused:%s",
-			joinWithAnd(r.Nodes), QueueList(r.Queues), plural(len(r.Queues), "it", "them"),
-			r.deleteCommands("--if-empty", "--if-unused"))
 	},
 	RunsElsewhere: func(r Refusal) string {
 		return fmt.Sprintf("%s would be created, but a node with the same name is still serving on a host that "+

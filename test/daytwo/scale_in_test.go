@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pulumi/pulumi/sdk/v3/go/auto/optup"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -23,6 +24,7 @@ import (
 func TestEdgeCasesOnFiveNodes(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:nodes": 5})
 	c := openHealthy(t, s.MustUp())
+	t.Run("a scale-in that skips the reconcile job", func(t *testing.T) { testSkippedReconcileJob(t, s, c) })
 	t.Run("a durable classic queue that is kept empty", func(t *testing.T) { testEmptyClassicQueue(t, s, c) })
 	t.Run("a replica that cannot be restored immediately", func(t *testing.T) { testPostponedReplica(t, s, c) })
 	t.Run("a durable queue that is declared during the scale-in",
@@ -30,6 +32,19 @@ func TestEdgeCasesOnFiveNodes(t *testing.T) {
 	t.Run("a queue with a majority on the removed nodes",
 		func(t *testing.T) { testMajorityOnRemovedNodes(t, s, c) })
 	s.Destroy()
+}
+
+// testSkippedReconcileJob tells Pulumi to delete the volume of a node without running the job that moves the
+// node's replicas.
+func testSkippedReconcileJob(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
+	before := s.NodeIDs()
+	s.Configure(map[string]any{"warren:nodes": 4})
+	_, err := s.Pulumi.Up(t.Context(), optup.Exclude([]string{"**Container::reconcile"}), optup.ContinueOnError())
+	require.ErrorContains(t, err, "the data of rabbit5 was not deleted")
+	require.Equal(t, before, s.NodeIDs())
+	s.Configure(map[string]any{"warren:nodes": 5})
+	s.MustUp()
+	requireHealthy(t, c)
 }
 
 // testEmptyClassicQueue puts a durable classic queue on a node that is to be removed. A consumer keeps the

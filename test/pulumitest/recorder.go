@@ -113,7 +113,11 @@ func (r *Recorder) Call(args pulumi.MockCallArgs) (resource.PropertyMap, error) 
 	cluster := map[string]any{"type": topology.ClusterType, "outputs": r.Outputs}
 	// The result maps the URN of each resource to its type and outputs. The key "urn" is a placeholder for the
 	// cluster component's URN.
-	return resource.NewPropertyMapFromMap(map[string]any{"outputs": map[string]any{"urn": cluster}}), nil
+	resources := map[string]any{"urn": cluster}
+	for name, value := range r.Stashes {
+		resources["urn::"+name] = map[string]any{"type": Stash, "outputs": map[string]any{"output": value}}
+	}
+	return resource.NewPropertyMapFromMap(map[string]any{"outputs": resources}), nil
 }
 
 // OfType returns the resources of a type, keyed by name.

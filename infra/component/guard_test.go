@@ -1,0 +1,138 @@
+package component
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/plan"
+	"warren/test/enginetest"
+	"warren/test/pulumitest"
+	"warren/topology"
+)
+
+// --lost confirms the loss of data that cannot be found, so it makes no difference while the data exists.
+func TestARefusalSaysWhatWouldBeLost(t *testing.T) {
+	one := world{}.deploy(t)
+	three := world{hasHosts: true}.deploy(t)
+	stopped := world{hasHosts: true, stopped: true}.deploy(t)
+	unreachableSpare := three.hosts(1, 2, 4)
+	unreachableSpare[2].Engine = deadEngine
+	for name, c := range map[string]struct {
+		world *world
+		edit  edit
+		want  string
+	}{
+		"hosts are added": {one, edit{"hosts", one.hosts(1, 2, 3)}, "#move-from-one-machine-to-three-hosts"},
+		"the machine becomes a host": {
+			one, edit{"hosts", one.hosts(0, 2, 3)}, "#move-from-one-machine-to-three-hosts",
+		},
+		"another engine is set":  {one, edit{engineSetting, one.addresses[4]}, "warren-test-rabbit3-data"},
+		"the hosts are removed":  {three, edit{"hosts", nil}, "warren-test-rabbit2-data on host h2"},
+		"a classic queue moves":  {three, edit{"hosts", three.hosts(4, 2, 3)}, "invoices"},
+		"the only replica moves": {three, edit{"hosts", three.hosts(1, 4, 3)}, "single"},
+		"a majority moves":       {three, edit{"hosts", three.hosts(1, 4, 5)}, "do not form a running majority"},
+		"a stopped node moves":   {stopped, edit{"hosts", stopped.hosts(1, 2, 4)}, "do not form a running majority"},
+		"hosts are reordered":    {three, edit{"hosts", three.hosts(1, 3, 2)}, "to host h3, where rabbit3 is"},
+		"machines are swapped":   {three, edit{"hosts", three.hostsWithOldNames(1, 3, 2)}, "its previous name"},
+		"a host is renamed":      {three, edit{"hosts.2.name", "other"}, "host h3 is now called other"},
+		"a running host is left": {three, edit{"hosts.2.engine", three.addresses[4]}, "rabbit3 would abandon"},
+		"the new host is down":   {three, edit{"hosts", unreachableSpare}, "while host h4 does not answer"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, lost := range []string{"", "1"} {
+				t.Setenv(topology.LostVariable, lost)
+				declared, err := c.world.preview(t, c.edit)
+				require.ErrorContains(t, err, c.want)
+				assert.Empty(t, declared.Resources)
+			}
+		})
+	}
+}
+
+func TestChangesOfPlacementThatKeepTheDataAreAccepted(t *testing.T) {
+	secondAddress := func(docker http.Handler) string {
+		server := httptest.NewServer(docker)
+		t.Cleanup(server.Close)
+		return "tcp://" + server.Listener.Addr().String()
+	}
+	one := world{}.deploy(t)
+	_, err := one.preview(t, edit{engineSetting, secondAddress(one.engines[0])})
+	require.NoError(t, err, "the engine has a new address")
+
+	three := world{hasHosts: true}.deploy(t)
+	_, err = three.preview(t, edit{"hosts.0.engine", secondAddress(three.engines[1])})
+	require.NoError(t, err, "the engine of a host has a new address")
+	_, err = three.preview(t, edit{"hosts", three.hosts(1, 2, 4)})
+	require.NoError(t, err, "the other nodes have all the data of the node that moves")
+	_, err = three.preview(t, edit{"hosts", three.hosts(1, 2, 3, 4, 5)}, edit{"nodes", 5})
+	require.NoError(t, err, "the cluster grows")
+}
+
+// report makes the world's agents report the given state.
+func (w *world) report(view plan.State) {
+	for _, docker := range w.engines {
+		run := docker.Run
+		docker.Run = func(command []string) (string, int) {
+			if slices.Contains(command, "look") {
+				return asJSON(w.t, view), 0
+			}
+			return run(command)
+		}
+	}
+}
+
+func TestALostHostIsReplacedWithoutItsQueuesOnlyIfTheLossIsConfirmed(t *testing.T) {
+	w := world{hasHosts: true}.deploy(t)
+	withValue(w.outputs, []string{"hosts", "2", "engine"}, deadEngine)
+	w.report(clusterView("rabbit@rabbit3"))
+	_, err := w.preview(t, edit{"hosts", w.hostsWithOldNames(1, 2, 4)})
+	require.NoError(t, err, "the other nodes have all the data of rabbit3")
+	_, err = w.preview(t, edit{"hosts", w.hosts(1, 2, 4)})
+	require.ErrorContains(t, err, "host h3 is not in warren:hosts any more")
+
+	w = world{hasHosts: true}.deploy(t)
+	withValue(w.outputs, []string{"hosts", "0", "engine"}, deadEngine)
+	w.report(clusterView("rabbit@rabbit1"))
+	replacement := edit{"hosts", w.hostsWithOldNames(4, 2, 3)}
+	_, err = w.preview(t, replacement)
+	require.ErrorContains(t, err, "invoices")
+	require.ErrorContains(t, err, "--lost")
+	t.Setenv(topology.LostVariable, "1")
+	_, err = w.preview(t, replacement)
+	require.NoError(t, err)
+}
+
+func TestADeployedStackFormsANewClusterOnlyIfTheLossIsConfirmed(t *testing.T) {
+	for name, lose := range map[string]func(*world){
+		"the hosts were reinstalled": func(w *world) {
+			for _, docker := range w.engines {
+				docker.Containers, docker.Networks = nil, nil
+				docker.Handlers["GET /volumes"] = enginetest.RespondJSON("{}")
+			}
+		},
+		"the volumes were emptied": func(w *world) {
+			var view plan.State
+			for _, n := range clusterView("").Nodes {
+				view.Nodes = append(view.Nodes, plan.Node{Name: n.Name, State: plan.Down, HasData: plan.Known(false)})
+			}
+			w.report(view)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := world{hasHosts: true}.deploy(t)
+			lose(w)
+			_, err := w.preview(t)
+			require.ErrorContains(t, err, "would form a new, empty cluster")
+
+			t.Setenv(topology.LostVariable, "1")
+			declared, err := w.preview(t)
+			require.NoError(t, err)
+			assert.Equal(t, "false", declared.OfType(pulumitest.Container)["rabbit1"].Labels()[topology.LabelHadData])
+		})
+	}
+}

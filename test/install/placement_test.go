@@ -1,0 +1,172 @@
+//go:build cluster
+
+package install
+
+import (
+	"context"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/lab/hosts"
+	"warren/test/livestack"
+	"warren/topology"
+)
+
+// TestAStackGrowsFromOneMachineToThreeHosts tries the edits that would separate the nodes from their data, on
+// one machine and on three hosts. In between, it moves the stack as docs/hosts.md describes.
+//
+//cluster:long
+func TestAStackGrowsFromOneMachineToThreeHosts(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("a lab of hosts needs root")
+	}
+	lab, err := hosts.Up(t.Context(), "grow", netip.Prefix{}, 6)
+	require.NoError(t, err)
+	livestack.CleanUp(t, func() { assert.NoError(t, lab.Down(context.WithoutCancel(t.Context()))) })
+	require.NoError(t, lab.Load(t.Context(), topology.DefaultImage, topology.DefaultHAProxyImage))
+	// placeOn returns the setting that lists the given machines, which are numbered from 1, under the given names.
+	placeOn := func(names string, machines ...int) string {
+		var list []topology.Host
+		for i, name := range strings.Fields(names) {
+			h := lab.Hosts[machines[i]-1]
+			list = append(list, topology.Host{Name: name, Engine: h.Engine, Address: h.Address.String()})
+		}
+		return "warren:hosts: " + asJSON(t, list)
+	}
+	threeHosts := placeOn("h1 h2 h3", 1, 2, 3)
+
+	s := newBackupFixture(t, 3)
+	oneMachine := s.setting("warren:ports")
+	queues := []string{"orders", "classic", "single"}
+	s.declare(0, "classic", classicArguments)
+	s.declare(1, "single", amqp.Table{"x-quorum-initial-group-size": 1, "x-queue-leader-locator": "client-local"})
+	s.rabbitmqctl("add_user", "by-hand", "its-password")
+	fill := func() *ledger {
+		l := newLedger(t)
+		for _, queue := range queues {
+			s.fill(l, 0, queue, 100)
+		}
+		return l
+	}
+	l := fill()
+
+	s.step("edits on one machine", func() {
+		s.requireRefused(oneMachine, threeHosts, "docs/hosts.md#move-from-one-machine-to-three-hosts")
+		s.requireRefused(oneMachine, "docker:host: "+lab.Hosts[0].Engine, "would keep none of its data")
+		s.requireRefused("warren:nodes: 3", "warren:nodes: [{name: a}, {name: b}, {name: c}]", "would keep none")
+
+		elsewhere := s.withEnv("DOCKER_HOST=" + lab.Hosts[3].Engine)
+		elsewhere.mustFail("none of its data was found", plainUp...)
+		s.edit(s.stackFile(), oneMachine, threeHosts)
+		elsewhere.mustFail("none of its data was found", plainUp...)
+		s.edit(s.stackFile(), threeHosts, oneMachine)
+	})
+
+	s.step("the documented move", func() {
+		s.runFromHostsPage("warren backup move.warren --key backup.key --yes")
+		s.runFromHostsPage("warren backup --check move.warren --key backup.key")
+		s.runFromHostsPage("warren status --queues")
+
+		// A restore must not abandon the cluster on the old machine either.
+		s.edit(s.stackFile(), oneMachine, threeHosts)
+		s.mustFail("has data", "warren", "restore", "move.warren", "--key", "backup.key", "--lost")
+		s.edit(s.stackFile(), threeHosts, oneMachine)
+
+		s.runFromHostsPage("warren down")
+		s.edit(s.stackFile(), oneMachine, threeHosts)
+		s.edit(s.stackFile(), s.setting("warren:bindAddress"), "")
+		s.edit(s.stackFile(), s.setting("warren:tls"), "warren:tls: required")
+		s.edit(s.stackFile(), s.setting("warren:protect"), "warren:protect: true")
+		s.runFromHostsPage("warren restore move.warren --key backup.key")
+		s.runFromHostsPage("warren output users")
+		s.runFromHostsPage("warren ca")
+
+		before := s.c.Outputs()
+		s.connect()
+		assert.Len(s.t, s.c.Outputs().Hosts, 3)
+		assert.True(s.t, before.Password == s.c.Outputs().Password, "the administrator's password must be kept")
+		assert.Equal(s.t, "s3cret", s.c.Outputs().Users["app"].Password)
+		s.rabbitmqctl("authenticate_user", "by-hand", "its-password")
+		s.waitHealthy()
+		assert.Zero(s.t, s.drainAndCheck(l, nil, queues...).Lost.Count)
+	})
+
+	l = fill()
+	s.step("edits on three hosts", func() {
+		for _, c := range []struct{ setting, refusal string }{
+			{oneMachine, "would keep none of its data"},
+			{placeOn("h4 h5 h6", 4, 5, 6), "would keep none of its data"},
+			{placeOn("h1 h2 h3", 4, 5, 6), "would keep none of its data"},
+			{placeOn("h4 h2 h3", 4, 2, 3), "classic"},
+			{placeOn("h1 h4 h3", 1, 4, 3), "single"},
+			{placeOn("h1 h2 h3", 1, 2, 4), "rabbit3 would abandon its data"},
+			{placeOn("h1 h2 h3", 1, 3, 2), "its previous name"},
+			{placeOn("h1 h3 h2", 1, 3, 2), "where rabbit3 is"},
+			{placeOn("h1 h2 other", 1, 2, 3), "is now called other"},
+		} {
+			s.requireRefused(threeHosts, c.setting, c.refusal)
+		}
+	})
+
+	s.step("a node moves if the other nodes have its data", func() {
+		s.edit(s.stackFile(), threeHosts, placeOn("h1 h2 h4", 1, 2, 4))
+		s.run(plainUp...)
+		s.connect()
+		s.waitHealthy()
+		assert.Zero(s.t, s.drainAndCheck(l, nil, queues...).Lost.Count)
+	})
+
+	s.step("a host with a classic queue is given up only with --lost", func() {
+		l = newLedger(t)
+		s.fill(l, 1, "orders", 100)
+		require.NoError(s.t, lab.PowerOff(t.Context(), lab.Hosts[0]))
+		s.edit(s.stackFile(), placeOn("h1 h2 h4", 1, 2, 4), placeOn("h5 h2 h4", 5, 2, 4))
+		s.mustFail("the data of rabbit1 cannot be found", "warren", "up", "--yes")
+		s.run("warren", "up", "--yes", "--lost")
+		s.connect()
+		s.waitHealthy()
+		assert.Zero(s.t, s.drainAndCheck(l, nil, "orders").Lost.Count)
+	})
+}
+
+// plainUp deploys without any of the checks that `warren up` adds.
+var plainUp = []string{"warren", "pulumi", "up", "--yes", "--skip-preview"}
+
+// requireRefused temporarily replaces a setting, and requires that neither Warren nor Pulumi deploys the result.
+func (s *backupFixture) requireRefused(setting, replacement, refusal string) {
+	s.t.Helper()
+	s.edit(s.stackFile(), setting, replacement)
+	output, err := s.try("warren", "preview")
+	require.Error(s.t, err, output)
+	require.Contains(s.t, output, refusal)
+	s.t.Log(output)
+	s.mustFail(refusal, plainUp...)
+	s.mustFail(refusal, "warren", "up", "--yes", "--lost")
+	s.edit(s.stackFile(), replacement, setting)
+}
+
+// setting returns the line of the stack file that sets a key.
+func (s *backupFixture) setting(key string) string {
+	text, err := os.ReadFile(filepath.Join(s.dir, s.stackFile()))
+	require.NoError(s.t, err)
+	lines := strings.Split(string(text), "\n")
+	i := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(line, "  "+key+":") })
+	require.GreaterOrEqual(s.t, i, 0, key)
+	return strings.TrimSpace(lines[i])
+}
+
+// runFromHostsPage runs a command that docs/hosts.md must contain.
+func (s *backupFixture) runFromHostsPage(command string) {
+	page, err := os.ReadFile("../../docs/hosts.md")
+	require.NoError(s.t, err)
+	require.Contains(s.t, string(page), command+"\n")
+	s.t.Log(s.run(strings.Fields(command)...))
+}

@@ -172,6 +172,10 @@ func (a *Agent) discardFirstBoot() {
 	}
 }
 
+// hasBootedPath exists once RabbitMQ has booted in this container. The file is not on the volume, so it keeps a
+// container of the first deployment from forming a second cluster after all volumes have been emptied.
+const hasBootedPath = topology.RunPath + "/has-booted"
+
 // start runs the planner's actions until RabbitMQ has started. It returns nil without starting RabbitMQ if
 // stop is closed first.
 func (a *Agent) start(ctx context.Context, stop <-chan struct{}) error {
@@ -189,6 +193,7 @@ func (a *Agent) start(ctx context.Context, stop <-chan struct{}) error {
 	}
 	desired := a.desired
 	desired.Scope = plan.ScopeStart
+	desired.StackHadData = desired.StackHadData || !isMissing(hasBootedPath)
 	decision, err :=
 		a.loop(func() plan.Desired { return desired }).Run(ctx, plan.StartNode, plan.BootstrapCluster)
 	if err != nil {
@@ -257,6 +262,11 @@ func (a *Agent) recordIdentity(ctx context.Context) {
 		}
 		delay = identityInterval
 		a.hasBooted.Store(true)
+		if isMissing(hasBootedPath) {
+			if err := os.WriteFile(hasBootedPath, nil, 0o600); err != nil {
+				a.log.Warn("cannot record that the node has booted", "error", err)
+			}
+		}
 		if err := a.data.recordIdentity(id); err != nil {
 			a.log.Warn("cannot record which cluster the node is in", "error", err)
 		}

@@ -264,7 +264,7 @@ func newNodeContainer(
 		nodeLabels[topology.LabelDataDirectory] = pulumi.String(directory)
 	}
 	c.Labels = args.containerLabels(topology.RoleNode,
-		args.Live.Generation(args.node.Host, cluster.ContainerName(args.node)), nodeLabels)
+		args.Live.NodeGeneration(cluster, args.node, args.group), nodeLabels)
 	return args.newContainer(ctx, name, c, func() error {
 		if err := removeOld(); err != nil {
 			return err

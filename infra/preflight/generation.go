@@ -66,6 +66,13 @@ func (s *LiveState) Generation(host, container string) string {
 	return s.generation(key, s.Containers[key].Lost)
 }
 
+// NodeGeneration is like Generation for the container of a node. A container in which RabbitMQ has run never
+// forms a new cluster, so it is also replaced if the operator has confirmed that the cluster is lost.
+func (s *LiveState) NodeGeneration(cluster *topology.Cluster, n topology.Node, group Group) string {
+	key := ObjectKey{n.Host, cluster.ContainerName(n)}
+	return s.generation(key, s.Containers[key].Lost || s.lossConfirmed && group.Action.MayBootstrap.Is(true))
+}
+
 // TrialGeneration returns the generation of a host's trial node, the container that tests new settings.
 // That container is normally stopped, so being stopped does not change its generation.
 func (s *LiveState) TrialGeneration(cluster *topology.Cluster, host string) string {

@@ -147,7 +147,8 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 			failure: "The cluster's members do not match the stack's nodes.",
 		})
 	}
-	ready = append(ready, d.guardLeavingNodes(ctx, formed), d.awaitLoadBalancers(ctx, ready))
+	canDelete := runAfter(ctx, func() error { return d.checkLeavingNodes(ctx) }, formed)
+	ready = append(ready, formed, canDelete, d.awaitLoadBalancers(ctx, ready))
 
 	monitorDependencies := []pulumi.ResourceArrayOutput{formed}
 	for _, monitor := range d.Topology.Monitors() {
@@ -183,22 +184,18 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 	return nil
 }
 
-// guardLeavingNodes returns a dependency that resolves after the reconcile job, once the cluster demonstrably no
-// longer needs the nodes that have left the stack. If it still needs them, the program fails, and Pulumi does
-// not delete their volumes. The job's success is no proof, because `pulumi up --target` can skip the job.
-func (d *deployment) guardLeavingNodes(
-	ctx *pulumi.Context, reconciled pulumi.ResourceArrayOutput,
-) pulumi.ResourceArrayOutput {
+// checkLeavingNodes fails the deployment unless the cluster demonstrably no longer needs the nodes that have left
+// the stack. Pulumi then does not delete their volumes. The success of the reconcile job is no proof, because
+// `pulumi up --target` can skip that job.
+func (d *deployment) checkLeavingNodes(ctx *pulumi.Context) error {
 	leaving := d.Live.LeavingNodes(d.Topology)
 	if len(leaving) == 0 || ctx.DryRun() {
-		return reconciled
+		return nil
 	}
-	return reconciled.ApplyT(func(job []pulumi.Resource) ([]pulumi.Resource, error) {
-		if err := d.Live.AwaitDisposable(d.waitCtx, d.Engines, d.Topology, leaving...); err != nil {
-			return nil, d.fail(ctx, d.cluster, fmt.Errorf("%w. Deploy again, without --target or --exclude", err))
-		}
-		return job, nil
-	}).(pulumi.ResourceArrayOutput)
+	if err := d.Live.AwaitDisposable(d.waitCtx, d.Engines, d.Topology, leaving...); err != nil {
+		return d.fail(ctx, d.cluster, fmt.Errorf("%w. Deploy again, without --target or --exclude", err))
+	}
+	return nil
 }
 
 // declareNodes declares the nodes in the order that the planner has chosen. order divides the nodes into

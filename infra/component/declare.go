@@ -14,6 +14,7 @@ import (
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
+	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/internals"
 
 	"warren/topology"
 )
@@ -228,6 +229,22 @@ func after(dependencies ...pulumi.ResourceArrayOutput) pulumi.ResourceOption {
 		opts[i] = pulumi.DependsOnInputs(d)
 	}
 	return pulumi.Composite(opts...)
+}
+
+// runAfter returns a dependency that resolves when the given dependencies have resolved and call has succeeded.
+// Unlike ApplyT, it also calls the function if a dependency is unknown, which happens when --target or --exclude
+// skips the creation of a resource. A safety check must not be skipped with it.
+func runAfter(
+	ctx *pulumi.Context, call func() error, dependencies ...pulumi.Output,
+) pulumi.ResourceArrayOutput {
+	return pulumi.Bool(true).ToBoolOutput().ApplyT(func(bool) ([]pulumi.Resource, error) {
+		for _, dependency := range dependencies {
+			if _, err := internals.UnsafeAwaitOutput(ctx.Context(), dependency); err != nil {
+				return nil, err
+			}
+		}
+		return nil, call()
+	}).(pulumi.ResourceArrayOutput)
 }
 
 // created returns a dependency that resolves as soon as the resources have been created.

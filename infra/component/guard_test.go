@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -71,6 +73,19 @@ func TestChangesOfPlacementThatKeepTheDataAreAccepted(t *testing.T) {
 	require.NoError(t, err, "the other nodes have all the data of the node that moves")
 	_, err = three.preview(t, edit{"hosts", three.hosts(1, 2, 3, 4, 5)}, edit{"nodes", 5})
 	require.NoError(t, err, "the cluster grows")
+}
+
+// The original machine may have received messages since it was cloned.
+func TestACloneDoesNotReplaceARunningMachine(t *testing.T) {
+	original := world{}.deploy(t)
+	clone := world{}.deploy(t)
+	for i := range clone.engines[0].Containers {
+		clone.engines[0].Containers[i].NetworkSettings = &container.NetworkSettingsSummary{
+			Networks: map[string]*network.EndpointSettings{"warren-test": {EndpointID: "after the boot"}},
+		}
+	}
+	_, err := original.preview(t, edit{engineSetting, clone.addresses[0]})
+	assert.ErrorContains(t, err, "would keep none of its data")
 }
 
 // report makes the world's agents report the given state.

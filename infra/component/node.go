@@ -75,13 +75,11 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 		// When a node moves to another host, Pulumi deletes the old volume, and with it the old container, before
 		// it calls any hook. A hook would be too late to stop the node gracefully, so removeOld runs as a
 		// dependency of the node's resources instead.
-		inputs := []any{args.trial.ID()}
+		inputs := []pulumi.Output{args.trial.ID()}
 		for _, dependency := range dependencies {
 			inputs = append(inputs, dependency)
 		}
-		dependencies = append(dependencies, pulumi.All(inputs...).ApplyT(func([]any) ([]pulumi.Resource, error) {
-			return nil, removeOld()
-		}).(pulumi.ResourceArrayOutput))
+		dependencies = append(dependencies, runAfter(ctx, removeOld, inputs...))
 	}
 	dependsOn := after(dependencies...)
 

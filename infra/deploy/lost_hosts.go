@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"warren/infra/preflight"
+	"warren/topology"
 )
 
 // forgetLostHosts removes the resources of lost hosts from the Pulumi state. A host is lost if it is
@@ -117,7 +118,11 @@ func (s *Stack) forgetHosts(ctx context.Context, st state, hosts []string) (forg
 			return slices.Contains(hosts, object(host).text("name"))
 		})
 		for _, node := range outputs.list("nodes") {
-			if slices.Contains(hosts, node.text("host")) {
+			// After an unfinished move, the outputs still name the node's previous host.
+			isVolumeOfNode := func(r object) bool {
+				return r.object("outputs").text("name") == node.text("container")+topology.VolumeSuffix
+			}
+			if slices.Contains(hosts, node.text("host")) || slices.ContainsFunc(forgotten, isVolumeOfNode) {
 				// The node's data is lost with the host. Delete the record of that host, so that the next deployment
 				// does not treat the node as moving away from it.
 				delete(node, "host")

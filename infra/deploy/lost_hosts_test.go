@@ -236,3 +236,18 @@ func TestDownReachesAHostThatWasUnreachableDuringTheLastDeployment(t *testing.T)
 	assert.Regexp(t, `(?s)stack import .*pulumi destroy `, p.calls())
 	assert.NotContains(t, p.read("state.json"), topology.UnreachableEngine)
 }
+
+// The outputs still place rabbit3 on h3, but an unfinished deployment has moved it to h4, which is now lost. That
+// h3 has no volume of rabbit3 must not count as proof that the node's data is gone.
+func TestANodeThatHadMovedToALostHostHasNoHost(t *testing.T) {
+	p := newProject(t, `{"version": 3, "deployment": {"manifest": {}, "resources": [
+		{"urn": "urn:pulumi:dev::warren::pulumi:pulumi:Stack::s", "type": "pulumi:pulumi:Stack", "outputs": {
+			"nodes": [{"name": "rabbit3", "nodeName": "rabbit@rabbit3", "container": "c3", "host": "h3"}]}},
+		{"urn": "urn:pulumi:dev::warren::N$v::rabbit3-data", "outputs": {"name": "c3-data"},
+			"provider": "urn:pulumi:dev::warren::C$pulumi:providers:docker::engine-h4::0a"}]}}`)
+	s, _ := p.open("dev")
+	st := p.state(s)
+	_, err := s.forgetHosts(t.Context(), st, []string{"h4"})
+	require.NoError(t, err)
+	assert.Empty(t, st.lastDeployment().NodeHosts)
+}

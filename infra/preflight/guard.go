@@ -51,14 +51,19 @@ func (s *LiveState) CheckData(cluster *topology.Cluster) error {
 			"(`warren move-queue`)", strings.Join(moving, " and "), err))
 	}
 	if err := checkCopies(s.Observed, missing); err != nil {
-		problems = append(problems, fmt.Sprintf("the data of %s cannot be found, and %v. Start the host that has "+
-			"the data, and check its entry in warren:hosts. %s", strings.Join(missing, " and "), err,
-			lostAdvice(cluster.Stack, "up")))
+		problems = append(problems, fmt.Sprintf("the data of %s cannot be found, and %v. Start any nodes that "+
+			"are stopped. If possible, also start the host that has the data, and check its entry in warren:hosts. %s",
+			strings.Join(missing, " and "), err, lostAdvice(cluster.Stack, "up")))
 	}
-	if len(problems) > 0 {
-		return &Error{problems}
+	if len(problems) == 0 {
+		return nil
 	}
-	return nil
+	if s.Last.Deployed && !s.Last.Formed {
+		problems = append(problems, fmt.Sprintf("the first deployment of this stack did not finish. If the stack has "+
+			"no messages, you can delete it with `warren down --stack %s`, and then deploy the new settings",
+			cluster.Stack))
+	}
+	return &Error{problems}
 }
 
 // checkClusterContinues returns an error if a stack that has had data would start without any of it.

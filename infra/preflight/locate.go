@@ -4,6 +4,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/volume"
 
 	"warren/internal/datadir"
 	"warren/internal/engine"
@@ -135,7 +138,7 @@ func (s *LiveState) inspectSite(
 		}
 		node, inStack := nodeNamed(cluster, name)
 		at.data = append(at.data, nodeData{
-			node: name, host: at.host, description: "the volume " + v.Name, fingerprint: v.CreatedAt + v.Mountpoint,
+			node: name, host: at.host, description: "the volume " + v.Name, fingerprint: objects.fingerprint(v),
 			inPlace: at.current && inStack && node.Host == at.host.Name,
 		})
 	}
@@ -165,6 +168,22 @@ func (s *LiveState) inspectSite(
 		at.data = append(at.data, data)
 	}
 	return &at, nil
+}
+
+// fingerprint returns a value that is equal for two volumes only if they are the same volume. A clone of a machine
+// has the same volumes as the original, but a container gets a new network endpoint whenever it starts.
+func (o stackObjects) fingerprint(v volume.Volume) string {
+	parts := []string{v.CreatedAt, v.Mountpoint}
+	for _, c := range o.containers {
+		if containerName(c)+topology.VolumeSuffix != v.Name || c.NetworkSettings == nil {
+			continue
+		}
+		for _, endpoint := range c.NetworkSettings.Networks {
+			parts = append(parts, endpoint.EndpointID)
+		}
+	}
+	slices.Sort(parts)
+	return strings.Join(parts, " ")
 }
 
 // nodeNamed returns the cluster's node with the given name, and whether there is such a node.

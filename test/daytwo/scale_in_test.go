@@ -35,11 +35,14 @@ func TestEdgeCasesOnFiveNodes(t *testing.T) {
 }
 
 // testSkippedReconcileJob tells Pulumi to delete the volume of a node without running the job that moves the
-// node's replicas.
+// node's replicas. The job is not even in the state, so Pulumi never learns its ID.
 func testSkippedReconcileJob(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
 	before := s.NodeIDs()
+	s.Remove("reconcile")
+	_, err := s.Pulumi.Refresh(t.Context())
+	require.NoError(t, err)
 	s.Configure(map[string]any{"warren:nodes": 4})
-	_, err := s.Pulumi.Up(t.Context(), optup.Exclude([]string{"**Container::reconcile"}), optup.ContinueOnError())
+	_, err = s.Pulumi.Up(t.Context(), optup.Exclude([]string{"**Container::reconcile"}), optup.ContinueOnError())
 	require.ErrorContains(t, err, "the data of rabbit5 was not deleted")
 	require.Equal(t, before, s.NodeIDs())
 	s.Configure(map[string]any{"warren:nodes": 5})

@@ -144,7 +144,8 @@ instead, the command needs the running cluster, and checks that cluster's newest
   warren backup --check prod.warren --key backup.key`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			canKeep := flags.keep > 0 && !flags.check && !flags.partial && isDirectory(args[0])
+			name := flags.destination(args[0])
+			canKeep := flags.keep > 0 && !flags.check && !flags.partial && isDirectory(name)
 			if cmd.Flags().Changed("keep") && !canKeep {
 				return errors.New("--keep needs a positive number and a directory, and cannot be combined with " +
 					"--check or --partial")
@@ -152,12 +153,12 @@ instead, the command needs the running cluster, and checks that cluster's newest
 			if flags.check {
 				return opts.checkBackup(cmd, args[0], flags)
 			}
-			if args[0] == "-" && terminal.Is(cmd.OutOrStdout()) {
+			if name == "-" && terminal.Is(cmd.OutOrStdout()) {
 				return errors.New("an archive cannot be written to a terminal: specify a file, or pipe the output to " +
 					"another command")
 			}
 			return opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
-				return opts.writeBackup(cmd, c, args[0], flags)
+				return opts.writeBackup(cmd, c, name, flags)
 			})(cmd, args)
 		},
 	}
@@ -178,6 +179,19 @@ instead, the command needs the running cluster, and checks that cluster's newest
 		"RabbitMQ `IMAGE` of the temporary nodes that --check restores the archive in (default: the image in "+
 			"use at the time of the backup)")
 	return cmd
+}
+
+// destination returns the name to write a backup to, given the command's argument.
+func (f backupFlags) destination(name string) string {
+	switch name {
+	case "-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1":
+		return "-" // Under any other name, the summary would be printed into the archive.
+	}
+	// Like a trailing slash, --keep shows that the user means a directory, which may then be a symbolic link.
+	if info, err := os.Stat(name); f.keep > 0 && err == nil && info.IsDir() && !isDirectory(name) {
+		return name + "/"
+	}
+	return name
 }
 
 // checkBackup checks an archive, or the newest archive in a directory. If --alert-after is given, it

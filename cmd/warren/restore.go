@@ -65,7 +65,7 @@ else random passwords.`,
 
   # Declare exported definitions in an empty cluster
   warren restore definitions.yaml`,
-		Args: cobra.MinimumNArgs(1),
+		Args: cobra.MatchAll(cobra.MinimumNArgs(1), checkArchiveIsAlone),
 		RunE: func(cmd *cobra.Command, files []string) error {
 			isDefinitions := len(files) > 1 || len(flags.queues) == 0 && !isArchive(files[0])
 			if isDefinitions {
@@ -136,6 +136,17 @@ func unpackProject(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) er
 	}
 	if len(unpackPlan.Files) > 0 {
 		cmd.PrintErrf("Wrote %s.\n", strings.Join(unpackPlan.Files, ", "))
+	}
+	return nil
+}
+
+// checkArchiveIsAlone refuses several files if one is named like an archive. Several files are read as
+// definitions, which someone could have planted where a pattern such as *.warren finds them.
+func checkArchiveIsAlone(_ *cobra.Command, files []string) error {
+	for _, name := range files {
+		if len(files) > 1 && strings.HasSuffix(name, backup.Extension) {
+			return fmt.Errorf("the archive %q cannot be restored together with other files: name one archive", name)
+		}
 	}
 	return nil
 }

@@ -469,7 +469,7 @@ func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[str
 	if err != nil {
 		return fmt.Errorf("%s is invalid: %w", project.StackFile(s.name), err)
 	}
-	if err := atomicfile.Write(file, text, 0o644); err != nil {
+	if err := atomicfile.Rewrite(file, text); err != nil {
 		return err
 	}
 	if err := s.copyFiles(); err != nil {

@@ -6,6 +6,7 @@
 package atomicfile
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"io/fs"
@@ -118,11 +119,32 @@ func WriteIn(root *os.Root, name string, content []byte, perm fs.FileMode) error
 	return write(root, name, content, perm, (*File).Commit)
 }
 
+// Rewrite replaces the content of an existing file, without making its permissions any wider. Unlike [Write],
+// it follows symbolic links, so path must be in a trusted directory.
+func Rewrite(path string, content []byte) error {
+	target, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return err
+	}
+	info, err := os.Stat(target)
+	if err != nil {
+		return err
+	}
+	return Write(target, content, info.Mode().Perm())
+}
+
+// OpenParent opens the directory that contains path. It avoids [filepath.Dir], which shortens "link/.." to a
+// different directory from the one that the operating system finds.
+func OpenParent(path string) (*os.Root, error) {
+	directory, _ := filepath.Split(path)
+	return os.OpenRoot(cmp.Or(directory, "."))
+}
+
 // commitFunc gives a temporary file its final name.
 type commitFunc func(file *File, name string) error
 
 func writePath(path string, content []byte, perm fs.FileMode, commit commitFunc) error {
-	root, err := os.OpenRoot(filepath.Dir(path))
+	root, err := OpenParent(path)
 	if err != nil {
 		return err
 	}

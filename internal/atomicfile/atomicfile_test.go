@@ -37,3 +37,17 @@ func TestNothingRedirectsAWrite(t *testing.T) {
 		})
 	}
 }
+
+func TestRewriteKeepsALinkAndPrivatePermissions(t *testing.T) {
+	t.Chdir(t.TempDir())
+	require.NoError(t, os.WriteFile("target", []byte("old"), 0o600))
+	require.NoError(t, os.Symlink("target", "link"))
+	require.NoError(t, Rewrite("link", []byte("new")))
+
+	content, err := os.ReadFile("target")
+	require.NoError(t, err)
+	assert.Equal(t, "new", string(content))
+	info, err := os.Stat("link")
+	require.NoError(t, err)
+	assert.Equal(t, fs.FileMode(0o600), info.Mode())
+}

@@ -32,6 +32,9 @@ var publicParameters = []string{
 // host and port, because a question mark can also be part of a password.
 var beforeQuery = regexp.MustCompile(`^(.*?@)??([\w.-]*|\[[^]]*\])(:\d+)?(/[^?]*)?\?[\w.-]+=`)
 
+// withoutUser matches the URLs in which an "@" belongs to the path: local paths, and paths in a bucket.
+var withoutUser = regexp.MustCompile(`^((file|unix)://|(s3|gs|azblob)://[\w.-]+/)`)
+
 // WithoutCredentials returns the URL of a backend or an engine without anything that may be secret, so that
 // it can be printed and stored. It returns text that is not a URL unchanged.
 func WithoutCredentials(address string) string {
@@ -49,7 +52,7 @@ func splitCredentials(address string) (public string, secrets []string) {
 	}
 	public = scheme + "://"
 	at := strings.LastIndex(cmp.Or(beforeQuery.FindString(rest), rest), "@")
-	if at >= 0 && scheme != "file" && scheme != "unix" {
+	if at >= 0 && !withoutUser.MatchString(address) {
 		user, _, hasPassword := strings.Cut(rest[:at], ":")
 		// With other schemes, the user name can be an access token.
 		isAccount := slices.Contains([]string{"postgres", "postgresql", "ssh"}, scheme) &&

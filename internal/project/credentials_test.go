@@ -24,6 +24,7 @@ func TestCredentialsAreRemoved(t *testing.T) {
 		"postgres://db/x?table=t;password=s3cret":         "postgres://db/x",
 		"azblob://states?storage_account=a&sig=s3cret":    "azblob://states?storage_account=a",
 		"s3://b?endpoint=https%3A%2F%2Fme%3As3cret%40h":   "s3://b",
+		"s3://id:s3cret/s3cret@b/p":                       "s3://b/p",
 		"https://s3cret@example.com":                      "https://example.com",
 		"file:///state?unheard_of=s3cret":                 "file:///state",
 	} {
@@ -46,6 +47,7 @@ func TestAddressesWithoutCredentialsAreUnchanged(t *testing.T) {
 	for _, address := range []string{
 		"", "/usr/bin:/bin", "file:///home/me@example.com/state", "file://~", "ssh://root@192.0.2.1:22",
 		"s3://b/p?region=eu-west-1&endpoint=http://minio:9000&s3ForcePathStyle=true",
+		"gs://states/me@example.com", "s3://states/team@prod?region=eu-west-1",
 	} {
 		assert.Equal(t, address, project.WithoutCredentials(address))
 		assert.Equal(t, address, project.Redact(address, address))

@@ -211,3 +211,15 @@ func TestOnlyTheUsersOwnPipesAreUsed(t *testing.T) {
 	_, err = OpenFile("pipe")
 	assert.ErrorIs(t, err, errNotRegular)
 }
+
+func TestAPathThroughALinkNamesTheSameFileAsInOtherPrograms(t *testing.T) {
+	t.Chdir(t.TempDir())
+	require.NoError(t, os.MkdirAll("disk/project", 0o700))
+	require.NoError(t, os.Symlink("disk/project", "link"))
+	require.NoError(t, WriteFile("link/../archive", writeText))
+	assert.FileExists(t, "disk/archive")
+	assert.NoFileExists(t, "archive")
+	file, err := OpenFile("link/../archive")
+	require.NoError(t, err)
+	assert.NoError(t, file.Close())
+}

@@ -26,7 +26,7 @@ func WriteFile(path string, write func(io.Writer) error) error {
 		return errors.Join(writeErr, stream.Close())
 	}
 
-	root, err := os.OpenRoot(filepath.Dir(path))
+	root, err := atomicfile.OpenParent(path)
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func OpenFile(path string) (*os.File, error) {
 	if err != nil || stream != nil {
 		return stream, err
 	}
-	root, err := os.OpenRoot(filepath.Dir(path))
+	root, err := atomicfile.OpenParent(path)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +64,8 @@ func OpenFile(path string) (*os.File, error) {
 		return file, nil
 	}
 	if target, linkErr := os.Readlink(path); linkErr == nil {
-		return nil, fmt.Errorf("%s is a link to %q, which was not followed: name the archive itself", path, target)
+		return nil, fmt.Errorf("%s is a link to %q, which was not followed: name the archive itself, or end "+
+			"the name of a directory with a slash", path, target)
 	}
 	return nil, fmt.Errorf("opening %s: %w", path, err)
 }

@@ -12,8 +12,9 @@ import (
 )
 
 // Locator returns the name of the node that a producer should be connected to, such as "rabbit@rabbit1", or
-// an empty string if there is currently no such node. ctx expires after 5 s, and any later result is
-// ignored. If the Locator returns an error, the producer keeps its connection and retries later.
+// an empty string if there is currently no such node. ctx expires after 5 s, or later if earlier attempts
+// have failed, and any later result is ignored. If the Locator returns an error, the producer keeps its
+// connection and retries later.
 type Locator func(ctx context.Context) (node string, err error)
 
 // Every message for a queue is sent to the queue's leader. Publishing to any other node adds a network hop,
@@ -27,7 +28,7 @@ const (
 	// Immediately after a failure, the lookup could return the failed node, and all clients would send their
 	// queries at the same time.
 	affinityDelay = 2 * time.Second
-	// locateTimeout is the timeout for a call to the Locator.
+	// locateTimeout is the initial timeout for a call to the Locator.
 	locateTimeout = 5 * time.Second
 )
 
@@ -62,13 +63,19 @@ func (p *Producer) searchForPreferredNode(ctx context.Context, s *session, delay
 				"in each node's advanced.config")
 		return
 	}
+	failures := 0 // consecutive attempts that failed, which increase the timeouts
 	for wait := delay; sleep(ctx, jitter(wait)) == nil; wait = p.cfg.affinityInterval {
-		next, err := p.tryPreferredNode(ctx, s)
+		next, err := p.tryPreferredNode(ctx, s, failures)
 		if next != nil {
 			p.setSuccessor(next)
 			return
 		}
-		if err != nil && ctx.Err() == nil {
+		if err == nil {
+			failures = 0
+			continue
+		}
+		failures++
+		if ctx.Err() == nil {
 			p.cfg.logger.Info("cannot move to the preferred node; keeping the current connection", "node",
 				nodeName(s.Conn), "error", err)
 		}
@@ -81,15 +88,15 @@ func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d+1) }
 
 // tryPreferredNode opens a session on the preferred node. It returns nil if s is already on that node, if
 // there is no preferred node, or if the producer has recently left that node because it refused access.
-func (p *Producer) tryPreferredNode(ctx context.Context, s *session) (*session, error) {
-	node, err := p.locate(ctx)
+func (p *Producer) tryPreferredNode(ctx context.Context, s *session, failures int) (*session, error) {
+	node, err := p.locate(ctx, locateTimeout*time.Duration(1+failures))
 	if err != nil {
 		return nil, fmt.Errorf("locating the preferred node: %w", err)
 	}
 	if node == "" || node == nodeName(s.Conn) || p.opener.connector.recentlyLeft(node) {
 		return nil, nil
 	}
-	conn, err := p.opener.connector.dialNode(ctx, node)
+	conn, err := p.opener.connector.dialNode(ctx, node, failures)
 	if err != nil {
 		return nil, err
 	}
@@ -101,10 +108,10 @@ func (p *Producer) tryPreferredNode(ctx context.Context, s *session) (*session, 
 	return p.newSession(ch, time.Now()), nil
 }
 
-// locate calls the application's Locator. It returns when ctx is done or locateTimeout expires, even if the
+// locate calls the application's Locator. It returns when ctx is done or the timeout expires, even if the
 // Locator is still running, so that the application cannot delay a reconnect.
-func (p *Producer) locate(ctx context.Context) (string, error) {
-	ctx, cancel := transport.WithTimeout(ctx, locateTimeout)
+func (p *Producer) locate(ctx context.Context, timeout time.Duration) (string, error) {
+	ctx, cancel := transport.WithTimeout(ctx, timeout)
 	defer cancel()
 	type result struct {
 		node string
@@ -166,8 +173,8 @@ const nodeProperty = "node"
 func nodeName(conn *transport.Conn) string { return conn.Property(nodeProperty) }
 
 // dialNode connects to the named node. It starts with the endpoint that most recently led to that node, and
-// then tries the other endpoints in turn.
-func (c *connector) dialNode(ctx context.Context, node string) (*transport.Conn, error) {
+// then tries the other endpoints in turn. failures is the number of earlier searches that have failed.
+func (c *connector) dialNode(ctx context.Context, node string, failures int) (*transport.Conn, error) {
 	var wrongNodeConns []*transport.Conn
 	defer func() {
 		for _, conn := range wrongNodeConns {
@@ -177,7 +184,7 @@ func (c *connector) dialNode(ctx context.Context, node string) (*transport.Conn,
 	endpoints := c.endpointOrder(node)
 	for _, e := range endpoints {
 		// A hedgeDelay of zero means that no second, parallel dial is started.
-		conn, _, _, err := c.dial(ctx, e, c.cfg.connectTimeout, 0)
+		conn, _, _, err := c.dial(ctx, e, c.dialTimeout(failures), 0)
 		if ctx.Err() != nil {
 			if conn != nil {
 				_ = conn.Close(ctx)

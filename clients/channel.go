@@ -12,7 +12,7 @@ import (
 // resets the backoff.
 const stableAfter = 5 * time.Second
 
-// closeTimeout is the combined timeout for closing a channel and its connection.
+// closeTimeout is the minimum time that a producer or consumer waits for the broker when it is stopped.
 const closeTimeout = 3 * time.Second
 
 // channelOpener opens and reopens the channel of one producer, consumer or requester, and tracks its
@@ -24,10 +24,14 @@ type channelOpener struct {
 	backoff        backoff           // the delay after the broker refuses or closes a channel
 	isFatal        func(error) bool  // reports whether an error should stop the retries
 	classify       func(error) error // wraps broker exceptions in this package's errors
+	// handsOver is true if the prepare function is responsible for closing the channel, even if it fails.
+	handsOver bool
 
-	failures   int       // consecutive channels that failed
-	disruptive bool      // whether one of those failures may have closed a shared connection
-	openedAt   time.Time // when the current channel was opened
+	failures   int               // consecutive channels that failed
+	timeouts   int               // attempts that have timed out since a channel was last opened
+	slowSetup  transport.Latency // the latest setup that took longer than the configured timeout
+	disruptive bool              // whether one of those failures may have closed a shared connection
+	openedAt   time.Time         // when the current channel was opened
 }
 
 // newChannelOpener returns an opener with its own state tracker and default settings.
@@ -76,7 +80,7 @@ func (o *channelOpener) connect(
 		endedBeforeOpen := conn.IsDone()
 		ch, err := o.open(ctx, conn, prepare)
 		if ctx.Err() != nil {
-			if ch != nil {
+			if ch != nil && !o.handsOver {
 				o.connector.closeChannel(ctx, ch)
 			}
 			return nil, ctx.Err()
@@ -125,6 +129,7 @@ func (o *channelOpener) countFailure(conn *transport.Conn, callPending bool) {
 // resetFailures resets the backoff after a channel has worked.
 func (o *channelOpener) resetFailures() {
 	o.failures = 0
+	o.timeouts = 0
 	o.disruptive = false
 }
 
@@ -138,32 +143,54 @@ func (o *channelOpener) open(
 	}
 	defer release()
 	began := time.Now()
-	timeout := o.connector.scaleTimeout(o.connector.cfg.connectTimeout, o.failures)
-	ctx, cancel := transport.WithTimeout(ctx, timeout)
-	defer cancel()
-	ch, err := conn.Open(ctx, o.silenceTimeout)
+	openCtx, cancelOpen := transport.WithTimeout(ctx, o.timeout(conn))
+	defer cancelOpen()
+	ch, err := conn.Open(openCtx, o.silenceTimeout)
 	if err != nil {
-		return nil, fmt.Errorf("setting up a channel on %s: %w", conn.Endpoint, err)
+		return nil, o.recordSetupError(conn, err)
 	}
-	if err := prepare(ctx, ch); err != nil {
-		o.connector.closeChannel(ctx, ch)
-		return nil, fmt.Errorf("setting up a channel on %s: %w", conn.Endpoint, o.classify(err))
+	prepareCtx, cancelPrepare := transport.WithTimeout(ctx, o.timeout(conn))
+	defer cancelPrepare()
+	if err := prepare(prepareCtx, ch); err != nil {
+		if !o.handsOver {
+			o.connector.closeChannel(prepareCtx, ch)
+		}
+		return nil, o.recordSetupError(conn, o.classify(err))
 	}
+	o.timeouts = 0
 	ch.OpenDuration = time.Since(began)
+	if ch.OpenDuration > o.connector.cfg.connectTimeout {
+		o.slowSetup.Record(ch.OpenDuration)
+	}
 	return ch, nil
 }
 
-// recordLoss records that a channel has ended. wasHealthy reports whether the channel did useful work, and
-// callPending reports whether a call was still waiting for a response.
-func (o *channelOpener) recordLoss(ch *transport.Channel, wasHealthy, callPending bool) {
-	loggedInAgain := o.connector.relogin(ch.Conn, ch.Cause())
+// timeout returns the timeout for one step of setting up a channel on conn. Unlike the backoff, it keeps
+// growing across connections, because a timeout usually ends the connection.
+func (o *channelOpener) timeout(conn *transport.Conn) time.Duration {
+	timeout := o.connector.scaleTimeout(o.connector.cfg.connectTimeout, o.timeouts)
+	return conn.Latency.Extend(o.slowSetup.Extend(timeout))
+}
+
+// recordSetupError counts err if it is a timeout, and returns it with the endpoint added.
+func (o *channelOpener) recordSetupError(conn *transport.Conn, err error) error {
+	if isTimeout(err) {
+		o.timeouts++
+	}
+	return fmt.Errorf("setting up a channel on %s: %w", conn.Endpoint, err)
+}
+
+// recordLoss records that a channel on conn has to be replaced because of cause. wasHealthy reports whether
+// the channel did useful work, and callPending reports whether a call was still waiting for a response.
+func (o *channelOpener) recordLoss(conn *transport.Conn, cause error, wasHealthy, callPending bool) {
+	loggedInAgain := o.connector.relogin(conn, cause)
 	wasStable := !callPending && time.Since(o.openedAt) > stableAfter
 	if loggedInAgain || wasHealthy || wasStable {
 		o.resetFailures()
 	} else {
-		o.countFailure(ch.Conn, callPending)
+		o.countFailure(conn, callPending)
 	}
-	o.state.set(Disconnected, ch.Conn.Endpoint.String(), o.classify(ch.Cause()))
+	o.state.set(Disconnected, conn.Endpoint.String(), o.classify(cause))
 }
 
 // enableConfirms puts a new channel into confirm mode.

@@ -17,7 +17,7 @@ import (
 //
 // If the broker stops responding to one producer, consumer or requester, the connection stays open as long
 // as the others still receive responses, or while the broker has blocked the connection. Otherwise the
-// connection is closed for all of them.
+// connection is replaced for all of them. Consumers still finish the messages that they hold on it.
 //
 // The Client's own methods, such as [Client.DeclareQueue], retry until their context is done, so pass a
 // context with a deadline.

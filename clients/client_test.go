@@ -219,7 +219,7 @@ func TestHandleHook(t *testing.T) {
 }
 
 // A consumer is cancelled while its basic.consume is waiting for a response. This must not close the shared
-// connection, even though the other user, a producer, is idle.
+// connection, even though the other user, a producer, is idle. Run waits briefly, in case the queue is slow.
 func TestCancelledCallKeepsTheConnection(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
 	release := make(chan struct{})
@@ -236,8 +236,8 @@ func TestCancelledCallKeepsTheConnection(t *testing.T) {
 	require.NoError(t, err)
 	began := time.Now()
 	require.NoError(t, consumer.Run(testContext(t, 100*time.Millisecond)))
-	require.Less(t, time.Since(began), time.Second)
 	close(release)
+	require.Less(t, time.Since(began), time.Second+closeTimeout)
 	<-subscribed
 	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{}))
 	require.Equal(t, 1, b.connections())

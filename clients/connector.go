@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -14,21 +15,25 @@ import (
 // on first use, and reconnects to the next endpoint when the connection is lost.
 //
 // If the broker stops responding to one user, the connection stays open as long as other users still
-// receive responses, or while the broker has blocked the connection. Otherwise it is closed for all.
+// receive responses, or while the broker has blocked the connection. Otherwise it is replaced for all.
 type connector struct {
 	dedicated bool // whether the connector belongs to a single producer or consumer
 
-	cfg          connectionConfig
-	endpoints    []transport.Endpoint
-	channelLimit transport.ChannelLimit
-	ctx          context.Context // cancelled when the connector is closed
-	stop         context.CancelFunc
+	cfg              connectionConfig
+	endpoints        []transport.Endpoint
+	channelLimit     transport.ChannelLimit
+	handshakeLatency transport.Latency // the response time during the latest handshake
+	ctx              context.Context   // cancelled when the connector is closed
+	stop             context.CancelFunc
+	alternativeDials semaphore // see dialAlternative
 
 	mu              sync.Mutex
 	conn            *transport.Conn   // nil while disconnected
 	dialing         *dialAttempt      // the attempt in progress, or nil
 	next            int               // the index of the endpoint to try next
 	failures        int               // attempts since the last healthy connection
+	silentDials     int               // how many of those attempts timed out during the handshake
+	writeTimeouts   int               // consecutive connections that ended because a write timed out
 	authenticated   bool              // whether a login has ever succeeded
 	refusals        int               // consecutive refused logins
 	refusalErr      error             // the latest refusal; nil once a login has succeeded
@@ -62,6 +67,7 @@ func newConnector(uris []string, cfg connectionConfig, dedicated bool) (*connect
 		return nil, err
 	}
 	c := &connector{dedicated: dedicated, cfg: cfg, endpoints: endpoints, nodes: make(map[string]string)}
+	c.alternativeDials = make(semaphore, 1)
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	return c, nil
 }
@@ -127,11 +133,19 @@ func (c *connector) dropConnLocked() {
 		return
 	}
 	if c.conn.WasHealthy() {
-		c.failures = 0
+		c.failures, c.silentDials = 0, 0
+	}
+	if c.conn.WriteTimedOut() {
+		c.writeTimeouts++
+	} else {
+		c.writeTimeouts = 0
 	}
 	conn := c.conn
 	c.conn = nil
-	c.background.Go(func() { _ = conn.Close(c.ctx) })
+	c.background.Go(func() {
+		conn.AwaitDrained(c.ctx)
+		_ = conn.Close(c.ctx)
+	})
 }
 
 // dialLocked starts an attempt to connect to the next endpoint.
@@ -141,7 +155,9 @@ func (c *connector) dialLocked() {
 	c.next = (c.next + 1) % len(c.endpoints)
 	c.dialing = attempt
 	delay := c.delayLocked()
-	timeout := c.scaleTimeout(c.cfg.connectTimeout, c.failures)
+	// Only an endpoint that accepts connections can be slow. Other failures count for at most two rounds, so
+	// that a dead host is still skipped quickly after a long outage.
+	timeout := c.dialTimeout(max(c.silentDials, min(c.failures, 2*c.roundSize())))
 	hedgeDelay := c.hedgeDelayLocked(timeout)
 	c.background.Go(func() {
 		defer cancel()
@@ -183,10 +199,14 @@ func (c *connector) dial(ctx context.Context, e transport.Endpoint, timeout, hed
 		}
 		e = e.WithCredentials(username, password)
 	}
+	c.mu.Lock()
+	writeTimeout := transport.DefaultWriteTimeout << c.writeTimeouts
+	c.mu.Unlock()
 	conn, hedged, hedgeWon, err = transport.Dial(ctx, e, transport.Config{
 		Name: c.cfg.name, TLS: c.cfg.tls, Heartbeat: c.cfg.heartbeat, Shared: !c.dedicated,
-		Timeout: timeout, HedgeDelay: hedgeDelay,
-		Network: c.cfg.network, Channels: &c.channelLimit, Limiter: c.cfg.dialLimiter,
+		Timeout: timeout, HedgeDelay: hedgeDelay, WriteTimeout: writeTimeout,
+		HandshakeLatency: &c.handshakeLatency,
+		Network:          c.cfg.network, Channels: &c.channelLimit, Limiter: c.cfg.dialLimiter,
 	})
 	if err != nil {
 		return nil, hedged, hedgeWon, connectError(e, err)
@@ -213,6 +233,9 @@ func (c *connector) finishLocked(attempt *dialAttempt, conn *transport.Conn, err
 		c.refusalErr = nil
 		c.nodes[conn.Endpoint.String()] = nodeName(conn)
 		return
+	}
+	if isTimeout(err) {
+		c.silentDials++
 	}
 	if !isLoginRefusal(err) {
 		c.refusals = 0
@@ -278,7 +301,7 @@ func (c *connector) disconnect(ctx context.Context) error {
 	conn := c.conn
 	c.conn = nil
 	if conn != nil && conn.WasHealthy() {
-		c.failures = 0
+		c.failures, c.silentDials = 0, 0
 	}
 	c.mu.Unlock()
 	if conn == nil {
@@ -297,14 +320,35 @@ func (c *connector) adopt(conn *transport.Conn) {
 	c.conn = conn
 }
 
-// scaleTimeout increases a timeout after consecutive failures, so that the client does not repeatedly give
-// up on a slow broker. The timeout doubles after one round of failures, and is five times the original
-// value after two rounds. A round is one attempt per endpoint, but at least three attempts.
-func (c *connector) scaleTimeout(timeout time.Duration, failures int) time.Duration {
-	factors := [...]time.Duration{1, 2, 5}
-	rounds := failures / max(len(c.endpoints), 3)
-	return timeout * factors[min(rounds, len(factors)-1)]
+// roundSize returns the number of attempts in a round: one per endpoint, but at least three, because an
+// endpoint can be a load balancer.
+func (c *connector) roundSize() int { return max(len(c.endpoints), 3) }
+
+// scaleTimeout increases a timeout after consecutive timeouts, so that an operation on a slow broker
+// eventually succeeds. The timeout is unchanged during the first round, in which a healthy node may still be
+// found. It is twice the original value in the second round, five times that value in the third, and
+// doubles with every further round.
+func (c *connector) scaleTimeout(timeout time.Duration, timeouts int) time.Duration {
+	rounds := timeouts / c.roundSize()
+	if rounds < 2 {
+		return timeout << rounds
+	}
+	const overflowLimit = math.MaxInt64 / 16 // callers multiply the result
+	return backoff{base: 5 * timeout, ceiling: overflowLimit}.bound(rounds - 2)
 }
+
+// plainTimeout is how long amqp091-go allows for a whole handshake by default.
+const plainTimeout = 30 * time.Second
+
+// dialTimeout returns the timeout for each response during a handshake, after the given number of failures.
+// It has an upper limit, because there are no heartbeats yet that would reveal a frozen node.
+func (c *connector) dialTimeout(failures int) time.Duration {
+	timeout := c.handshakeLatency.Extend(c.scaleTimeout(c.cfg.connectTimeout, failures))
+	return min(timeout, max(plainTimeout, 5*c.cfg.connectTimeout))
+}
+
+// isTimeout reports whether err was caused by one of the library's own timeouts.
+func isTimeout(err error) bool { return errors.As(err, new(transport.Timeout)) }
 
 // A login that has been refused for a long time is unlikely to succeed until the configuration changes, and
 // every attempt creates work for the broker and the application. After maxQuickRefusals consecutive

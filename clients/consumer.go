@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
-
-	amqp "github.com/rabbitmq/amqp091-go"
 
 	"warren/clients/internal/transport"
 )
@@ -58,9 +56,23 @@ type Consumer struct {
 	passiveRefused atomic.Bool  // the user may not declare the queue, even passively
 	streamStalls   atomic.Int32 // consecutive subscriptions to a growing stream without a delivery
 	probeTimeouts  atomic.Int32 // consecutive probes that timed out
-	// subscribePending is true if the last basic.consume failed on our side, but the queue may still apply it
-	// later. Only the goroutine of Run uses it.
-	subscribePending bool
+	// subscribePending is true if the last basic.consume was lost with its connection, so the queue may still
+	// apply it.
+	subscribePending atomic.Bool
+	// queueLatency is the latest subscription.queueLatency of any subscription, including retired ones.
+	queueLatency transport.Latency
+}
+
+// consumerRun is the state that the subscriptions of one call to Consumer.Run share.
+type consumerRun struct {
+	ctx           context.Context // done when Run shuts down
+	pool          *handlerPool
+	subscriptions sync.WaitGroup // the goroutines that serve subscriptions
+	unanswered    atomic.Int32   // the basic.consume calls that are waiting for a response
+
+	mu       sync.Mutex
+	turns    map[string]chan struct{} // a semaphore for each node; see awaitTurn
+	closeErr error                    // why subscriptions could not be closed during the shutdown
 }
 
 // NewConsumer creates a consumer for the given queue, with a dedicated connection. The endpoints are used
@@ -102,6 +114,7 @@ func newConsumer(connector *connector, cfg consumerConfig, queue string, h Handl
 		opener: newChannelOpener(connector, &cfg.connectionConfig), failures: newFailureCounts(),
 	}
 	c.opener.backoff = backoff{base: 100 * time.Millisecond, ceiling: 5 * time.Second}
+	c.opener.handsOver = true
 	if cfg.requireQueue {
 		c.opener.isFatal = func(err error) bool {
 			return errors.Is(err, ErrQueueNotFound) || errors.Is(err, ErrAccessRefused)
@@ -139,7 +152,12 @@ func (c *Consumer) Run(ctx context.Context) error {
 	defer c.running.Store(false)
 	defer c.opener.state.set(Closed, "", nil)
 
-	pool := startHandlerPool(ctx, c.cfg.concurrency, c.process)
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	run := &consumerRun{
+		ctx: ctx, pool: startHandlerPool(ctx, c.cfg.concurrency, c.process),
+		turns: make(map[string]chan struct{}),
+	}
 	var last *subscription // the most recent subscription
 	// lastHealthy is the most recent subscription that received a message, had a successful probe, or lasted
 	// longer than redeliveryDelay.
@@ -147,35 +165,33 @@ func (c *Consumer) Run(ctx context.Context) error {
 	for {
 		var sub *subscription
 		ch, err := c.opener.connect(ctx, func(attemptCtx context.Context, ch *transport.Channel) (err error) {
-			if c.subscribePending && c.mayProbe() {
-				sub, err = c.probeAndSubscribe(ctx, ch)
-			} else {
-				sub, err = c.subscribe(attemptCtx, ch)
-			}
+			sub, err = c.startSubscription(attemptCtx, run, ch)
 			return err
 		})
+		if ctx.Err() != nil {
+			return c.shutDown(run, lastHealthy)
+		}
 		if err != nil {
-			return c.shutDownUnsubscribed(ctx, err, pool, lastHealthy)
+			stop()
+			return errors.Join(fmt.Errorf("consume %s: %w", c.queue, err), c.shutDown(run, lastHealthy))
 		}
 		if last != nil && last.Conn != ch.Conn {
 			c.counters.reconnects.Add(1)
 		}
 		last = sub
-		sub.runCtx = ctx
-		sub.prober.Go(func() { c.probe(ctx, sub, pool) })
 		began := time.Now()
-		c.deliver(ctx, sub, pool)
+		cause := sub.awaitRetirement()
 		if sub.healthy.Load() || time.Since(began) > redeliveryDelay {
 			lastHealthy = sub
 		}
 		if ctx.Err() != nil {
-			return c.shutDown(sub, lastHealthy, pool)
+			return c.shutDown(run, lastHealthy)
 		}
-		sub.flushRetries() // pending retries can no longer be requeued on this channel
-		c.opener.connector.closeChannel(ctx, ch)
-		sub.prober.Wait()
-		c.abandonProbe(ctx, sub)
-		c.opener.recordLoss(ch, sub.healthy.Load(), sub.probePending)
+		probePending := sub.probePending.Load()
+		if probePending && isTimeout(cause) {
+			c.probeTimeouts.Add(1)
+		}
+		c.opener.recordLoss(ch.Conn, cause, sub.healthy.Load(), probePending)
 	}
 }
 
@@ -198,162 +214,16 @@ func (c *Consumer) Stats() ConsumerStats {
 // redelivered the messages from earlier subscriptions, either to this consumer or to another.
 const redeliveryDelay = 5 * time.Second
 
-// shutDownUnsubscribed finishes Run when there is no active subscription. It reports err unless ctx is
-// done, which means that the application requested the shutdown.
-func (c *Consumer) shutDownUnsubscribed(
-	ctx context.Context, err error, pool *handlerPool, lastHealthy *subscription,
-) error {
-	stopErr := c.stopHandlers(pool, lastHealthy)
-	if ctx.Err() == nil {
-		stopErr = errors.Join(err, stopErr)
-	}
+// shutDown waits for the handlers and for the subscriptions, which close themselves once run.ctx is done.
+func (c *Consumer) shutDown(run *consumerRun, lastHealthy *subscription) error {
+	err := c.stopHandlers(run.pool, lastHealthy)
+	run.subscriptions.Wait()
 	if c.opener.connector.dedicated {
-		_ = c.opener.connector.disconnect(ctx)
+		// Closing the channels has already shown whether the acknowledgements arrived.
+		_ = c.opener.connector.disconnect(context.Background())
 	}
-	if stopErr != nil {
-		return fmt.Errorf("consume %s: %w", c.queue, stopErr)
-	}
-	return nil
-}
-
-// subscribe starts consuming on a new channel.
-func (c *Consumer) subscribe(ctx context.Context, ch *transport.Channel) (*subscription, error) {
-	tag := c.cfg.tag
-	if tag == "" {
-		tag = c.newTag()
-	}
-	err := ch.Call(ctx, "set the prefetch", func() error { return ch.Qos(c.cfg.prefetch, 0, false) })
-	if err != nil {
-		return nil, err
-	}
-	var offset any
-	if c.offsets != nil {
-		offset = c.offsets.resumeOffset()
-	}
-	arguments := c.cfg.consumeArguments(offset)
-	began := time.Now()
-	deliveries, err := transport.Await(ctx, ch, "consume "+c.queue, func() (<-chan amqp.Delivery, error) {
-		return ch.Consume(c.queue, tag, false, c.cfg.exclusive, false, false, arguments)
-	})
-	c.subscribePending = mayBePending(err)
-	if err != nil {
-		return nil, err
-	}
-	if c.offsets != nil {
-		c.offsets.recordStart(arguments[streamOffsetKey], began)
-	}
-	// Do not mark the connection as healthy yet, because it could fail right after every subscription. deliver
-	// marks it when a message arrives.
-	ch.Conn.Touch()
-	sub := &subscription{Channel: ch, tag: tag, deliveries: deliveries}
-	sub.markActive()
-	return sub, nil
-}
-
-// newTag returns a consumer tag that consists of the connection name, truncated if necessary, and a random
-// ID.
-func (c *Consumer) newTag() string {
-	id := "-" + newUUID()
-	name := c.cfg.name[:min(len(c.cfg.name), maxShortString-len(id))]
-	return strings.ToValidUTF8(name, "") + id
-}
-
-// deliver passes deliveries to the handler pool until ctx is done or the subscription ends. A delivery that
-// is still waiting for a handler at that point goes back to the queue.
-func (c *Consumer) deliver(ctx context.Context, sub *subscription, pool *handlerPool) {
-	if sub.probedDelivery != nil {
-		sub.healthy.Store(true)
-		if !c.dispatch(ctx, sub, *sub.probedDelivery, pool) {
-			return
-		}
-	}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-sub.Done():
-			return
-		case d, ok := <-sub.deliveries:
-			if !ok {
-				if !sub.IsClosed() {
-					sub.Fail(c.cancellationError(ctx, sub))
-				}
-				<-sub.Done()
-				return
-			}
-			sub.healthy.Store(true)
-			sub.Conn.MarkHealthy()
-			if !c.dispatch(ctx, sub, d, pool) {
-				return
-			}
-		}
-	}
-}
-
-// cancellationError determines why the broker cancelled the consumer. Since RabbitMQ 4.3, a quorum queue
-// cancels a consumer that does not acknowledge a delivery in time. That is assumed to be the cause if there
-// are unacknowledged deliveries and the queue still exists.
-func (c *Consumer) cancellationError(ctx context.Context, sub *subscription) error {
-	unsettled := sub.unsettled.Load()
-	if unsettled == 0 {
-		return ErrCancelled
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.connectTimeout)
-	defer cancel()
-	if _, err := c.declarePassive(ctx, sub.Channel, "inspect"); err != nil {
-		return ErrCancelled
-	}
-	return fmt.Errorf("%w: %w with %d unacknowledged deliveries",
-		ErrDeliveryTimeout, ErrCancelled, unsettled)
-}
-
-// dispatch passes a delivery to the handler pool. It returns false if ctx is done or the subscription ends
-// before a worker is available.
-func (c *Consumer) dispatch(ctx context.Context, sub *subscription, d amqp.Delivery, pool *handlerPool) bool {
-	sub.beginDelivery()
-	if c.offsets != nil {
-		c.offsets.begin(headerInt(d.Headers[streamOffsetKey]))
-	}
-	select {
-	case pool.jobs <- job{sub, d}:
-		return true
-	case <-sub.Done():
-		return false
-	case <-ctx.Done():
-		c.requeueUnhandled(sub, d)
-		return false
-	}
-}
-
-// shutDown ends a subscription without losing messages. It first stops new deliveries, then waits for the
-// handlers, and finally makes sure that the acknowledgements have reached the broker.
-func (c *Consumer) shutDown(sub, lastHealthy *subscription, pool *handlerPool) error {
-	ctx, cancel := transport.WithTimeout(context.Background(), closeTimeout)
-	defer cancel()
-	cancelErr := sub.Call(ctx, "cancel the consumer", func() error { return sub.Cancel(sub.tag, false) })
-	if cancelErr == nil {
-		for d := range sub.deliveries {
-			sub.beginDelivery()
-			c.requeueUnhandled(sub, d)
-		}
-	}
-	sub.prober.Wait()
-	err := c.stopHandlers(pool, lastHealthy)
-
-	closeCtx, cancelClose := context.WithTimeout(context.Background(), closeTimeout)
-	defer cancelClose()
-	// Flush through Call, so that a blocked write cannot delay the shutdown.
-	_ = sub.Call(closeCtx, "requeue", func() error {
-		sub.flushRetries()
-		return nil
-	})
-	sub.closeProbeChannel(closeCtx)
-	closeErr := sub.Close(closeCtx)
-	if c.opener.connector.dedicated {
-		closeErr = errors.Join(closeErr, c.opener.connector.disconnect(closeCtx))
-	}
-	if closeErr != nil {
-		err = errors.Join(err, fmt.Errorf("the last acknowledgements may have been lost: %w", closeErr))
+	if run.closeErr != nil {
+		err = errors.Join(err, fmt.Errorf("the last acknowledgements may have been lost: %w", run.closeErr))
 	}
 	if err != nil {
 		return fmt.Errorf("shut down the consumer of %s: %w", c.queue, err)

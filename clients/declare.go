@@ -237,7 +237,8 @@ func retryCall[T any](
 		// refused is true if further attempts to connect are pointless, as after a permanent login failure.
 		conn, refused, err := c.connect(ctx, state)
 		if err == nil {
-			value, err = callOnce(ctx, c, conn, operation, c.scaleTimeout(callTimeout, timeouts), f)
+			timeout := conn.Latency.Extend(c.scaleTimeout(callTimeout, timeouts))
+			value, err = callOnce(ctx, c, conn, operation, timeout, f)
 			if err == nil {
 				return value, nil
 			}
@@ -250,7 +251,7 @@ func retryCall[T any](
 			if isCausedByClient(conn.Cause()) {
 				exceptions++
 			}
-			timedOut := errors.As(err, new(transport.Timeout))
+			timedOut := isTimeout(err)
 			if timedOut {
 				timeouts++
 			}

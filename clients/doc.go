@@ -31,6 +31,10 @@
 // the connection (see [WithConfirmTimeout]). An idle consumer probes its queue to check that the queue is
 // still available (see [WithProbe]).
 //
+// Timeouts grow until a slow broker can meet them. A consumer that moves to another connection after a
+// timeout keeps its old subscription until it has handled that subscription's messages, so the move does not
+// count against their delivery limit.
+//
 // # Publishing
 //
 // A producer publishes persistent messages with publisher confirms and the mandatory flag, and keeps many

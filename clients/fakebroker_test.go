@@ -70,6 +70,11 @@ type fakeBroker struct {
 	// respectively. It responds if the callback returns true or is nil.
 	onSubscribe, onChannelOpen, onDeclare func(c *fakeChannel) bool
 
+	// beforeMethod is called before any method is handled, and can sleep to delay it. It is optional.
+	beforeMethod func(c *fakeChannel, method uint32)
+	onCancel     func(c *fakeChannel) // called for basic.cancel; optional
+	onDisconnect func(c *fakeConn)    // called when a connection has ended; optional
+
 	onChannelClose func(c *fakeChannel) // called for channel.close; optional
 	messageCount   func() uint32        // the queue's message count; 0 if nil
 	consumerCount  func() uint32        // the queue's consumer count; 1 if nil
@@ -216,6 +221,9 @@ func (b *fakeBroker) accept() {
 			defer close(closed)
 			defer c.Close()
 			_ = b.serve(c) // returns an error when the connection closes
+			if b.onDisconnect != nil {
+				b.onDisconnect(c)
+			}
 		})
 		b.serving.Go(func() { c.sendHeartbeats(closed, &b.muteHeartbeats) })
 	}
@@ -309,6 +317,9 @@ func (b *fakeBroker) serve(c *fakeConn) error {
 
 // handleMethod responds to one method frame.
 func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) error {
+	if b.beforeMethod != nil {
+		b.beforeMethod(ch, method)
+	}
 	switch method {
 	case connectionStartOk:
 		if b.password != "" && !bytes.Contains(args, []byte("\x00"+b.password)) {
@@ -356,6 +367,9 @@ func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) e
 		ch.sendMethod(basicConsumeOk, appendShort(nil, ch.consumerTag))
 		b.afterSubscribe(ch)
 	case basicCancel:
+		if b.onCancel != nil {
+			b.onCancel(ch)
+		}
 		ch.sendMethod(basicCancelOk, appendShort(nil, ch.consumerTag))
 	case queueDeclare:
 		if b.onDeclare != nil && !b.onDeclare(ch) {

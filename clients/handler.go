@@ -23,6 +23,8 @@ type job struct {
 // neither delays the next subscription nor increases the number of concurrent handlers.
 type handlerPool struct {
 	jobs           chan job
+	stopping       chan struct{}   // closed to stop the workers
+	stopped        <-chan struct{} // closed when the handlers have finished or timed out
 	cancelHandlers context.CancelFunc
 	workers        sync.WaitGroup
 }
@@ -30,12 +32,18 @@ type handlerPool struct {
 // startHandlerPool starts the workers. Their context carries the values of ctx, but is not cancelled with
 // it.
 func startHandlerPool(ctx context.Context, size int, process func(context.Context, job)) *handlerPool {
-	p := &handlerPool{jobs: make(chan job)}
+	p := &handlerPool{jobs: make(chan job), stopping: make(chan struct{})}
 	ctx, p.cancelHandlers = context.WithCancel(context.WithoutCancel(ctx))
+	p.stopped = ctx.Done()
 	for range size {
 		p.workers.Go(func() {
-			for j := range p.jobs {
-				process(ctx, j)
+			for {
+				select {
+				case j := <-p.jobs:
+					process(ctx, j)
+				case <-p.stopping:
+					return
+				}
 			}
 		})
 	}
@@ -45,7 +53,7 @@ func startHandlerPool(ctx context.Context, size int, process func(context.Contex
 // stop stops accepting jobs and waits for the running jobs to finish. If the timeout expires first, it
 // cancels their context and returns an error.
 func (p *handlerPool) stop(timeout time.Duration) error {
-	close(p.jobs)
+	close(p.stopping)
 	defer p.cancelHandlers()
 	idle := make(chan struct{})
 	go func() {
@@ -161,9 +169,8 @@ func (c *Consumer) settle(j job, d *amqp.Delivery, err error) {
 			delay = 0 // The queue delays the redelivery itself.
 		}
 		j.sub.scheduleRetry(delay, func() {
-			err := d.Reject(true)
+			c.countLostAck(j.sub, d.Reject(true))
 			j.sub.endDelivery()
-			c.countLostAck(j.sub, err)
 		})
 	}
 }
@@ -178,23 +185,10 @@ func supportsDelayedRetry(version string) bool {
 	return major > 4 || major == 4 && minor >= 3
 }
 
-// requeueUnhandled requeues a message that no handler has seen. It is called during shutdown, so it does
-// not wait indefinitely for a blocked write.
-func (c *Consumer) requeueUnhandled(sub *subscription, d amqp.Delivery) {
-	sub.endDelivery()
-	if sub.IsDone() {
-		c.counters.acksLost.Add(1)
-		return
-	}
-	ctx, cancel := transport.WithTimeout(context.Background(), closeTimeout)
-	defer cancel()
-	c.countLostAck(sub, sub.Call(ctx, "requeue", func() error { return d.Nack(false, true) }))
-}
-
 // finish records that a message has been acknowledged or dead-lettered. err is the result of sending the
 // ack or the reject.
 func (c *Consumer) finish(sub *subscription, d *amqp.Delivery, err error) {
-	sub.endDelivery()
+	defer sub.endDelivery() // a retired subscription is closed after its last delivery
 	if c.offsets != nil {
 		c.offsets.end(headerInt(d.Headers[streamOffsetKey]))
 	}

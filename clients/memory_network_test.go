@@ -1,11 +1,13 @@
 package clients
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"warren/clients/internal/transport"
@@ -17,8 +19,9 @@ type memoryNetwork struct {
 	dialLimiter    transport.DialLimiter
 	mu             sync.Mutex
 	listeners      map[string]*memoryListener
-	refuseDials    bool // whether attempts to connect fail; see setRefuseDials
-	bytesPerSecond int  // bytes per second from each client; 0 for no limit
+	refuseDials    bool         // whether attempts to connect fail; see setRefuseDials
+	bytesPerSecond int          // bytes per second from each client; 0 for no limit
+	responseDelay  atomic.Int64 // the time.Duration by which everything that a broker sends is delayed
 }
 
 func newMemoryNetwork() *memoryNetwork {
@@ -58,7 +61,7 @@ func (n *memoryNetwork) dial(ctx context.Context, _, address string) (net.Conn, 
 	}
 	client, server := memoryPipe()
 	select {
-	case l.conns <- server:
+	case l.conns <- &delayedConn{Conn: server, delay: &n.responseDelay}:
 		if n.bytesPerSecond > 0 {
 			client = slowConn{client, n.bytesPerSecond}
 		}
@@ -81,6 +84,32 @@ type slowConn struct {
 func (c slowConn) Write(p []byte) (int, error) {
 	time.Sleep(time.Duration(len(p)) * time.Second / time.Duration(c.rate))
 	return c.Conn.Write(p)
+}
+
+// delayedConn is a connection whose writes arrive after a delay, in their original order.
+type delayedConn struct {
+	net.Conn
+	delay *atomic.Int64
+
+	mu      sync.Mutex
+	pending [][]byte
+}
+
+func (c *delayedConn) Write(p []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delay := time.Duration(c.delay.Load())
+	if delay == 0 && len(c.pending) == 0 {
+		return c.Conn.Write(p)
+	}
+	c.pending = append(c.pending, bytes.Clone(p))
+	time.AfterFunc(delay, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		_, _ = c.Conn.Write(c.pending[0])
+		c.pending = c.pending[1:]
+	})
+	return len(p), nil
 }
 
 type memoryAddr string

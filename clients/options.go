@@ -141,7 +141,7 @@ func WithTLSConfig(config *tls.Config) Option {
 	return connectionOption(func(c *connectionConfig) { c.tls = config })
 }
 
-// WithHeartbeat sets the heartbeat interval, in whole seconds. A connection is closed if nothing is
+// WithHeartbeat sets the heartbeat interval, in whole seconds. A connection is replaced if nothing is
 // received for one and a half intervals. The default is 5 s. The broker's interval is used if it is
 // shorter, and a heartbeat parameter in an endpoint URI takes precedence over this option.
 func WithHeartbeat(d time.Duration) Option {
@@ -151,10 +151,11 @@ func WithHeartbeat(d time.Duration) Option {
 // WithConnectTimeout sets how long an endpoint can be silent while a connection is being established, and
 // how long opening a channel can take. The default is 1.5 s.
 //
-// The timeout increases after each failed round of attempts, up to five times d. A round has as many
-// attempts as there are endpoints, but at least three. A process makes at most 16 concurrent attempts per
-// endpoint. Further attempts wait, and the time that they spend waiting does not count towards their
-// timeout.
+// The timeout increases after each failed round of attempts, and is at least four times the broker's recent
+// response time. While connecting, it is limited to 30 s per response, or five times d if that is longer. A
+// round has as many attempts as there are endpoints, but at least three. A process makes at most 16
+// concurrent attempts per endpoint. Further attempts wait, and the time that they spend waiting does not
+// count towards their timeout.
 func WithConnectTimeout(d time.Duration) Option {
 	return connectionOption(func(c *connectionConfig) { c.connectTimeout = d })
 }

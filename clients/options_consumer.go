@@ -112,8 +112,9 @@ func WithDeduplication(window int) ConsumerOption {
 // is done. When the timeout expires, their contexts are cancelled and Run returns without acknowledging
 // their messages. The default is 30 s.
 //
-// Run can take a few more seconds to communicate with the broker, so set this timeout well below the grace
-// period after which your platform kills the process.
+// The timeout also limits how long Run waits for a slow broker to take back the remaining messages. Run can
+// take a few more seconds to close the connection, so set this timeout well below the grace period after
+// which your platform kills the process.
 func WithShutdownTimeout(d time.Duration) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.shutdownTimeout = d })
 }
@@ -138,8 +139,9 @@ func WithRequiredQueue() ConsumerOption {
 // If that shows that the node cannot reach the queue's leader, the consumer waits for a new leader instead
 // of probing the old leader.
 //
-// The consumer also sends a probe before it resubscribes to a queue that did not respond to the previous
-// attempt to subscribe. A message that is fetched by a probe does not count towards the prefetch.
+// The consumer also sends a probe before it resubscribes if the previous attempt to subscribe was lost with
+// its connection. A message that is fetched by a probe does not count towards the prefetch. Probes pause
+// while the queue is known to be slow.
 func WithProbe(idle time.Duration) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.probeIdle = idle })
 }

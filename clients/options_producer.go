@@ -15,18 +15,22 @@ type producerConfig struct {
 	nackBackoff    backoff     // the delay before a nacked message is republished
 	publishHook    PublishHook // may be nil
 
+	// extendPublishTimeout is true unless the application has chosen the publish timeout.
+	extendPublishTimeout bool
+
 	locate           Locator       // may be nil
 	affinityInterval time.Duration // the time between calls to locate
 }
 
 func newProducerConfig(connection connectionConfig, opts []ProducerOption) (producerConfig, error) {
 	c := producerConfig{
-		connectionConfig: connection,
-		window:           256,
-		confirmTimeout:   defaultConfirmTimeout,
-		publishTimeout:   30 * time.Second,
-		nackBackoff:      backoff{base: 20 * time.Millisecond, ceiling: time.Second},
-		affinityInterval: 30 * time.Second,
+		connectionConfig:     connection,
+		window:               256,
+		confirmTimeout:       defaultConfirmTimeout,
+		publishTimeout:       30 * time.Second,
+		extendPublishTimeout: true,
+		nackBackoff:          backoff{base: 20 * time.Millisecond, ceiling: time.Second},
+		affinityInterval:     30 * time.Second,
 	}
 	for _, opt := range opts {
 		opt.applyProducer(&c)
@@ -63,7 +67,7 @@ func WithWindow(messages int) ProducerOption {
 //
 // The timeout grows if consecutive connections time out. These are counted in rounds of one connection per
 // endpoint, but at least three connections. The timeout is twice d after one round, and five times d after
-// two rounds.
+// two rounds. It doubles with every further round, and is at least twice the recent confirm latency.
 //
 // After a reconnect, the first confirm has a shorter timeout of four times the usual confirm latency, but
 // at least 25 ms. If it expires, the message is republished on a new channel, which finds any leader that
@@ -76,9 +80,13 @@ func WithConfirmTimeout(d time.Duration) ProducerOption {
 
 // WithPublishTimeout sets how long the producer keeps trying to publish a message, unless the message's
 // context has an earlier deadline. The timeout starts when the message is accepted into the window. The
-// default is 30 s.
+// default is 30 s, plus 20 times the response time of a slow broker that the producer is connecting to. A
+// timeout that is set with this option is never extended.
 func WithPublishTimeout(d time.Duration) ProducerOption {
-	return producerOption(func(c *producerConfig) { c.publishTimeout = d })
+	return producerOption(func(c *producerConfig) {
+		c.publishTimeout = d
+		c.extendPublishTimeout = false
+	})
 }
 
 // WithAffinity keeps the producer connected to the node that locate returns. Use it for a producer that

@@ -14,7 +14,7 @@ import (
 // basic.get that checks whether the queue is still available.
 const maxProbeDoublings = 4
 
-// probe sends basic.get to the queue whenever the consumer has been idle for the configured time, and ends
+// probe sends basic.get to the queue whenever the consumer has been idle for the configured time, and retires
 // the subscription if there is no response. The interval increases while the consumer stays idle.
 //
 // A node that is partitioned from its peers keeps its client connections open and still responds to
@@ -33,21 +33,35 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 	}
 	idleProbes := 0 // probes since the last activity
 	lastActivity := sub.lastActivity.Load()
-	for !c.probeRefused.Load() {
+	busySince := time.Now() // when the activity since the last probe was first noticed
+	for !c.probeRefused.Load() && sub.active.Err() == nil {
 		pause := c.cfg.probeIdle << min(idleProbes, maxProbeDoublings)
 		select {
-		case <-ctx.Done():
-			return
-		case <-sub.Done():
+		case <-sub.active.Done():
 			return
 		case <-time.After(sub.timeUntilIdle(pause)):
 		}
 		if activity := sub.lastActivity.Load(); activity != lastActivity {
+			if idleProbes > 0 {
+				busySince = time.Now()
+			}
+			// Forget a slow period once deliveries have been flowing again, so that it does not delay a failover.
+			if time.Since(busySince) > stableAfter {
+				c.probeTimeouts.Store(0)
+				c.recordLatency(sub, 0)
+			}
 			idleProbes = 0
 			lastActivity = activity
 			continue
 		}
 		if sub.timeUntilIdle(pause) > 0 {
+			continue
+		}
+		// RabbitMQ closes the connection if a basic.get takes 5 s longer than net_ticktime, so do not probe a
+		// queue that is known to be slow.
+		if sub.queueLatency > c.opener.silenceTimeout && c.queueLatency.Recent() > 0 {
+			_ = sleep(sub.active, c.cfg.probeIdle)
+			busySince = time.Now()
 			continue
 		}
 		if sub.Conn.IsBlocked() || sub.probeChannel == nil && sub.Conn.IsFull() {
@@ -56,102 +70,105 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 		}
 
 		d, found, err := c.probeOnce(ctx, sub)
-		if c.ignoreProbeError(ctx, sub, err) {
+		if !c.finishProbe(sub, err) {
 			c.abandonProbe(ctx, sub)
 			sub.markActive()
 			continue
 		}
-		if err != nil {
-			c.handleProbeFailure(sub, err)
-			return
-		}
 
-		c.probeTimeouts.Store(0)
 		sub.healthy.Store(true)
 		sub.Conn.MarkHealthy()
 		sub.markActive()
 		idleProbes++
 		lastActivity = sub.lastActivity.Load()
-		if found && !c.dispatch(ctx, sub, d, pool) {
-			return
-		}
-		if !found {
+		if found {
+			c.dispatch(sub, d, pool)
+		} else {
 			sub.closeProbeChannel(ctx)
 		}
 	}
 }
 
-// ignoreProbeError reports whether a probe failed for a reason that is unrelated to the health of the
-// queue. If so, it also undoes the increment of probeTimeouts that beginProbe made.
-func (c *Consumer) ignoreProbeError(ctx context.Context, sub *subscription, err error) bool {
-	if err == nil {
-		return false
-	}
-	postponed := errors.Is(err, errProbePostponed) || errors.Is(err, amqp.ErrChannelMax)
-	if ctx.Err() == nil && !sub.Conn.IsBlocked() && !postponed {
-		return false
-	}
-	c.probeTimeouts.Add(-1)
-	return true
-}
-
-// handleProbeFailure reacts to a failed probe. Depending on the error, it disables probing, ends the
-// subscription, or reports that the connection is unresponsive.
-func (c *Consumer) handleProbeFailure(sub *subscription, err error) {
+// finishProbe records the result of a probe, and reports whether the probe succeeded. Depending on the error,
+// it disables probing or retires the subscription.
+func (c *Consumer) finishProbe(sub *subscription, err error) (succeeded bool) {
 	switch {
-	case isProbeUnsupported(err):
+	case isProbeUnsupported(err), isProbeUnsupported(sub.Cause()):
 		c.cfg.logger.Info("the queue cannot be probed", "queue", c.queue, "error", err)
 		c.probeRefused.Store(true)
-	case brokerReply(err) != nil:
-		sub.probePending = true
-		sub.Fail(err) // the broker responded with an error, so resubscribe
+	case sub.active.Err() != nil: // a late result must not reset the timeout
+		return err == nil
+	case err == nil:
+		c.probeTimeouts.Store(0)
+	case errors.Is(err, errProbePostponed), errors.Is(err, amqp.ErrChannelMax):
 	case errors.Is(err, errNoLeader):
-		sub.ReportSilence(err, c.cfg.probeIdle)
+		sub.probePending.Store(false)
+		ctx, cancel := context.WithTimeout(sub.active, stableAfter)
+		defer cancel()
+		c.failOver(ctx, sub, err, c.cfg.probeIdle)
+		sub.steadyFlow.Store(true) // if the subscription was kept, check the leader again
 	default:
-		sub.probePending = true
-		timeout := c.probeTimeout(int(c.probeTimeouts.Load()))
-		sub.ReportSilence(err, timeout)
+		sub.retire(err)
+		return false
 	}
+	sub.probePending.Store(false)
+	return err == nil
 }
 
-// probeTimeout returns the timeout for a probe after the given number of consecutive timeouts.
-func (c *Consumer) probeTimeout(timeouts int) time.Duration {
-	return c.opener.connector.scaleTimeout(c.opener.silenceTimeout, timeouts)
+// recordLatency records how long the queue took to respond to a subscription.
+func (c *Consumer) recordLatency(sub *subscription, latency time.Duration) {
+	sub.queueLatency = latency
+	c.queueLatency.Record(latency)
 }
 
-// beginProbe returns the timeout to use for the next probe. It also increments probeTimeouts in advance, as
-// if the probe had timed out. A successful probe resets that counter.
-func (c *Consumer) beginProbe() time.Duration { return c.probeTimeout(int(c.probeTimeouts.Add(1) - 1)) }
+// extend returns timeout, or a longer timeout if the node or the queue has been slow to respond.
+func (sub *subscription) extend(timeout time.Duration) time.Duration {
+	return max(sub.Conn.Latency.Extend(timeout), 2*sub.queueLatency)
+}
 
-// probeOnce sends one probe. It uses a separate channel, so that a channel exception does not affect the
-// subscription.
+// beginProbe opens the probe channel, and returns the timeout for each step of the probe. A
+// probe uses a separate channel, so that a channel exception does not affect the subscription.
+func (c *Consumer) beginProbe(ctx context.Context, sub *subscription) (time.Duration, error) {
+	sub.probePending.Store(true)
+	timeout := c.opener.connector.scaleTimeout(c.opener.silenceTimeout, int(c.probeTimeouts.Load()))
+	stop := c.watch(sub, "open a channel", sub.extend(timeout), timeout)
+	defer stop()
+	sub.closeProbeChannel(ctx) // opening a new channel measures the current response time of the node
+	var err error
+	sub.probeChannel, err = sub.Conn.Open(ctx, timeout)
+	return timeout, err
+}
+
+// probeOnce sends one probe.
 func (c *Consumer) probeOnce(
 	ctx context.Context, sub *subscription,
 ) (d amqp.Delivery, found bool, err error) {
-	timeout := c.beginProbe()
-	ctx, cancel := transport.WithTimeout(ctx, timeout)
-	defer cancel()
-	if sub.probeChannel == nil || sub.probeChannel.IsDone() {
-		if sub.probeChannel, err = sub.Conn.Open(ctx, timeout); err != nil {
-			sub.probeChannel = nil
-			return amqp.Delivery{}, false, err
-		}
-	}
-	// Check the leader only for the first probe after a steady flow of deliveries has stopped, and only if the
-	// RabbitMQ user may declare the queue passively.
-	if !sub.steadyFlow.Swap(false) || c.passiveRefused.Load() {
-		return c.get(ctx, sub.probeChannel)
-	}
-	if err := c.checkLeader(ctx, sub); err != nil {
+	timeout, err := c.beginProbe(ctx, sub)
+	if err != nil {
 		return amqp.Delivery{}, false, err
 	}
-	// Both this node and the leader are responsive. If the queue still does not respond, it has had no
-	// majority since the deliveries stopped. The time that the consumer has already been idle is therefore
-	// deducted from the timeout, but at most half of the timeout.
-	remaining := max(timeout-c.cfg.probeIdle, timeout/2)
-	ctx, cancel = transport.WithTimeout(ctx, remaining)
-	defer cancel()
-	return c.get(ctx, sub.probeChannel)
+	remaining := timeout
+	// Check the leader only for the first probe after a steady flow of deliveries has stopped, and only if the
+	// RabbitMQ user may declare the queue passively.
+	if sub.steadyFlow.Swap(false) && !c.passiveRefused.Load() {
+		stop := c.watch(sub, "inspect "+c.queue, sub.extend(timeout), timeout)
+		err := c.checkLeader(ctx, sub)
+		stop()
+		if err != nil {
+			return amqp.Delivery{}, false, err
+		}
+		// Both this node and the leader are responsive. If the queue still does not respond, it has had no
+		// majority since the deliveries stopped. The time that the consumer has already been idle is therefore
+		// deducted from the timeout, but at most half of the timeout.
+		remaining = max(timeout-c.cfg.probeIdle, timeout/2)
+	}
+	sub.probeChannel.Protect()
+	if sub.active.Err() != nil {
+		return amqp.Delivery{}, false, errProbePostponed
+	}
+	stop := c.watch(sub, "probe "+c.queue, sub.extend(remaining), timeout)
+	defer stop()
+	return c.get(ctx, sub, sub.probeChannel)
 }
 
 // checkLeader makes up to maxLeaderChecks passive declarations, leaderCheckInterval apart. Each takes 250
@@ -192,7 +209,7 @@ func (c *Consumer) checkLeader(ctx context.Context, sub *subscription) error {
 		case q.Consumers > 0, sub.timeUntilIdle(c.cfg.probeIdle) > 0:
 			return errProbePostponed
 		}
-		if sleep(ctx, leaderCheckInterval) != nil {
+		if sleep(sub.active, leaderCheckInterval) != nil {
 			break
 		}
 	}
@@ -209,16 +226,22 @@ func (c *Consumer) declarePassive(
 	})
 }
 
-// get fetches one message with basic.get.
-func (c *Consumer) get(ctx context.Context, ch *transport.Channel) (d amqp.Delivery, found bool, err error) {
+// get fetches one message with basic.get on ch, and records in sub how long that took.
+func (c *Consumer) get(
+	ctx context.Context, sub *subscription, ch *transport.Channel,
+) (d amqp.Delivery, found bool, err error) {
 	type result struct {
 		delivery amqp.Delivery
 		found    bool
 	}
+	began := time.Now()
 	r, err := transport.Await(ctx, ch, "probe "+c.queue, func() (r result, err error) {
 		r.delivery, r.found, err = ch.Get(c.queue, false)
 		return r, err
 	})
+	if err == nil {
+		c.recordLatency(sub, time.Since(began))
+	}
 	return r.delivery, r.found, err
 }
 
@@ -227,55 +250,39 @@ func (c *Consumer) mayProbe() bool {
 	return c.cfg.probeIdle > 0 && !c.cfg.hasStreamOffset && !c.cfg.exclusive && !c.probeRefused.Load()
 }
 
-// probeAndSubscribe subscribes only after the queue has responded to a probe. It is used when the previous
-// basic.consume got no response. Each of the two steps has its own timeout, which increases while the queue
-// stays unresponsive.
+// probeBeforeSubscribing waits until the queue has responded to a probe. It is used when the previous
+// basic.consume was lost without a response.
 //
 // A quorum queue without a majority stores every basic.consume and applies them all once the majority is
-// back. It then finds that their channels are closed, and passes the same messages from one dead consumer
-// to the next. Each handover counts as a failed delivery, and the messages are dropped at the delivery
-// limit. Abandoned probes are safer, because they do not receive the messages that other abandoned probes
-// have returned.
-func (c *Consumer) probeAndSubscribe(ctx context.Context, ch *transport.Channel) (*subscription, error) {
-	timeout := c.beginProbe()
-	probeCtx, cancel := transport.WithTimeout(ctx, timeout)
-	defer cancel()
-	d, found, err := c.get(probeCtx, ch)
+// back. If the broker has given up on them by then, it passes the same messages from one dead consumer to the
+// next. Each handover counts as a failed delivery, and the messages are dropped at the delivery limit. Dead
+// probes are safer, because they do not receive the messages that other dead probes have returned.
+func (c *Consumer) probeBeforeSubscribing(
+	ctx context.Context, sub *subscription, pool *handlerPool, timeout time.Duration,
+) error {
+	stop := c.watch(sub, "probe "+c.queue, timeout, c.opener.silenceTimeout)
+	d, found, err := c.get(ctx, sub, sub.Channel)
+	stop()
 	if isProbeUnsupported(err) {
 		c.probeRefused.Store(true)
-		err = errProbeUnsupported
+		return errProbeUnsupported
 	}
-	if err != nil {
-		return nil, err
-	}
-	subscribeCtx, cancel := transport.WithTimeout(ctx, timeout)
-	defer cancel()
-	sub, err := c.subscribe(subscribeCtx, ch)
-	if err != nil {
-		return nil, err
-	}
-	c.probeTimeouts.Store(0)
 	if found {
-		sub.probedDelivery = &d
+		sub.healthy.Store(true)
+		c.dispatch(sub, d, pool)
 	}
-	return sub, nil
+	return err
 }
 
 // errProbeUnsupported is returned when the broker has closed a channel because of a probe. The next channel
 // subscribes without probing.
 var errProbeUnsupported = errors.New("the queue cannot be probed")
 
-// mayBePending reports whether the broker may still apply a call that failed with err. That is possible
-// unless the broker refused the call with a channel exception.
-func mayBePending(err error) bool {
-	return err != nil && !isChannelException(err)
-}
-
 // closeProbeChannel closes the probe channel. It must not be called while a message from that channel is
 // unacknowledged.
 func (sub *subscription) closeProbeChannel(ctx context.Context) {
 	if sub.probeChannel != nil {
-		_ = sub.probeChannel.Close(ctx)
+		_ = sub.probeChannel.Shutdown(ctx)
 		sub.probeChannel = nil
 	}
 }

@@ -23,7 +23,7 @@ func TestLateProbeHoldsNoMessage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			handled := map[string]int{}
-			b, _ := runConsumerFor(t, time.Minute, func(b *fakeBroker) {
+			_, stats := runConsumerFor(t, time.Minute, func(b *fakeBroker) {
 				var consumerChannel, probeChannel atomic.Pointer[fakeChannel]
 				b.afterSubscribe = func(c *fakeChannel) { consumerChannel.Store(c) }
 				// If onGet returns true, the broker responds with basic.get-empty. If it returns false, the broker
@@ -52,7 +52,7 @@ func TestLateProbeHoldsNoMessage(t *testing.T) {
 				handled[d.ID]++
 				return nil
 			}, WithProbe(2*time.Second))
-			require.Equal(t, 1, b.connections(), "the healthy connection must be kept")
+			require.Zero(t, stats.Reconnects, "the healthy connection must be kept")
 			require.Contains(t, handled, "held")
 		})
 	}
@@ -137,10 +137,16 @@ func TestASilentQueueGetsOneAttemptToSubscribe(t *testing.T) {
 	var handled []string
 	runConsumerFor(t, 3*time.Minute, func(b *fakeBroker) {
 		recoversAt := time.Now().Add(time.Minute)
-		b.onSubscribe = func(*fakeChannel) bool {
+		b.nodeName = func(int) string { return "rabbit1" }
+		// Like a real broker, close the connection if the queue does not respond for too long.
+		giveUpAfter := func(c *fakeChannel, d time.Duration) {
+			time.AfterFunc(d, func() { c.closeConnection(541, "INTERNAL_ERROR") })
+		}
+		b.onSubscribe = func(c *fakeChannel) bool {
 			silent := time.Now().Before(recoversAt)
 			if silent {
 				unanswered.Add(1)
+				giveUpAfter(c, 30*time.Second)
 			}
 			<-time.After(responseTime)
 			return !silent
@@ -148,6 +154,7 @@ func TestASilentQueueGetsOneAttemptToSubscribe(t *testing.T) {
 		var messageFetched atomic.Bool
 		b.onGet = func(c *fakeChannel) (empty bool) {
 			if time.Now().Before(recoversAt) {
+				giveUpAfter(c, 7*time.Second)
 				return false
 			}
 			<-time.After(responseTime)
@@ -172,7 +179,13 @@ func TestConsumerResubscribesWhenProbesAreRefused(t *testing.T) {
 	var handled []string
 	runConsumerFor(t, time.Minute, func(b *fakeBroker) {
 		var triedBefore atomic.Bool
-		b.onSubscribe = func(*fakeChannel) bool { return triedBefore.Swap(true) }
+		b.onSubscribe = func(c *fakeChannel) bool {
+			first := !triedBefore.Swap(true)
+			if first {
+				_ = c.Close()
+			}
+			return !first
+		}
 		b.onGet = func(c *fakeChannel) bool {
 			c.closeChannel(405, "RESOURCE_LOCKED")
 			return false

@@ -7,6 +7,8 @@ import (
 	"runtime/debug"
 	"sync"
 	"time"
+
+	"warren/clients/internal/transport"
 )
 
 // Producer publishes messages and reports the outcome of each. It is safe for concurrent use.
@@ -241,7 +243,9 @@ func (p *Producer) Close(ctx context.Context) error {
 	cause := p.window.drain(ctx)
 
 	// A write may be blocked, so closing has a timeout even if ctx has no deadline.
-	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
+	// It allows for two slow responses: one for the channel, and one for the connection.
+	latency := p.opener.connector.handshakeLatency.Last()
+	ctx, cancel := context.WithTimeout(ctx, max(closeTimeout, 2*transport.LatencyFactor*latency))
 	defer cancel()
 	var unconfirmedIDs []string
 	p.mu.Lock()

@@ -37,7 +37,8 @@ type Requester struct {
 	stopped chan struct{}
 	writing chan struct{} // a semaphore that is held while a request is being written
 
-	confirmTimeouts atomic.Int32 // consecutive connections that were closed because a confirm was overdue
+	confirmTimeouts atomic.Int32      // consecutive connections that were closed because a confirm was overdue
+	confirmLatency  transport.Latency // how long the latest confirm took
 
 	mu         sync.Mutex // guards the fields below; never held while blocking
 	current    *requestChannel
@@ -245,12 +246,13 @@ func (r *Requester) run() {
 		}
 		r.receive(next)
 		r.setChannel(nil, nil)
-		closeCtx, cancel := context.WithTimeout(context.Background(), closeTimeout)
-		_ = next.Close(closeCtx)
-		cancel()
+		_ = next.Close(context.Background())
+		if errors.Is(next.Conn.Cause(), ErrConfirmTimeout) {
+			r.confirmTimeouts.Add(1)
+		}
 		if r.ctx.Err() == nil {
 			// Record the channel as one that did useful work, and on which no call was pending.
-			r.opener.recordLoss(next.Channel, true, false)
+			r.opener.recordLoss(next.Conn, next.Cause(), true, false)
 		}
 	}
 }
@@ -266,6 +268,7 @@ func (r *Requester) subscribe(ctx context.Context, ch *transport.Channel) (*requ
 	if err != nil {
 		return nil, err
 	}
+	r.confirmLatency.Record(ch.Conn.Latency.Last()) // the best estimate until a confirm arrives
 	returns := ch.NotifyReturn(make(chan amqp.Return, 16))
 	ch.Listen(func() {
 		for returned := range returns {
@@ -376,8 +379,10 @@ func Respond(p *Producer, answer func(ctx context.Context, request Delivery) (Me
 func (r *Requester) awaitConfirm(req *request, confirmation *amqp.DeferredConfirmation) {
 	ch := req.channel
 	overdue := false
+	began := time.Now()
 	for {
 		timeout := r.opener.connector.scaleTimeout(r.opener.silenceTimeout, int(r.confirmTimeouts.Load()))
+		timeout = max(timeout, transport.LatencyFactor*r.confirmLatency.Last())
 		var timeoutC <-chan time.Time // stays nil while the broker has blocked the connection
 		blocking, changed := ch.Conn.Blocking()
 		if !blocking.Active && !overdue {
@@ -385,9 +390,11 @@ func (r *Requester) awaitConfirm(req *request, confirmation *amqp.DeferredConfir
 		}
 		select {
 		case <-changed:
+			began = time.Now()
 			continue
 		case <-confirmation.Done():
 			if confirmation.Acked() || !ch.IsClosed() { // amqp091-go reports a nack when the channel closes
+				r.confirmLatency.Record(time.Since(began))
 				r.markServed(ch)
 				r.mu.Lock()
 				ch.unconfirmed[req.exchange]--
@@ -400,9 +407,8 @@ func (r *Requester) awaitConfirm(req *request, confirmation *amqp.DeferredConfir
 		case <-timeoutC:
 		}
 		cause := fmt.Errorf("%w: a request was not confirmed: %w", ErrConfirmTimeout, transport.Timeout(timeout))
-		// ReportSilence returns true if it has closed the connection.
-		if ch.lastServed.Since() >= timeout && ch.Conn.ReportSilence(cause, timeout) {
-			r.confirmTimeouts.Add(1)
+		if ch.lastServed.Since() >= timeout {
+			ch.Conn.ReportSilence(cause, timeout)
 		}
 		overdue = true // keep waiting until the confirm arrives or the channel closes
 	}

@@ -148,7 +148,7 @@ func (p *Producer) serve(s *session) *session {
 		_ = p.opener.connector.disconnect(p.closeContext())
 	}
 	if p.ctx.Err() == nil {
-		p.opener.recordLoss(s.Channel, gotConfirm, false)
+		p.opener.recordLoss(s.Conn, s.Cause(), gotConfirm, false)
 	}
 	return nil
 }
@@ -209,9 +209,7 @@ func (p *Producer) reopen(s *session) *session {
 	if s.Conn.IsDone() {
 		return nil
 	}
-	ctx, cancel := transport.WithTimeout(p.ctx, p.cfg.connectTimeout)
-	defer cancel()
-	ch, err := p.opener.open(ctx, s.Conn, enableConfirms)
+	ch, err := p.opener.open(p.ctx, s.Conn, enableConfirms)
 	if err != nil {
 		return nil
 	}
@@ -236,6 +234,7 @@ func (p *Producer) reap() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
+	p.tracker.handshakeLatency = p.opener.connector.handshakeLatency.Recent()
 	p.tracker.expire(now)
 	if s := p.current; s != nil {
 		p.noteBlockingLocked(s)

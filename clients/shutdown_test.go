@@ -64,8 +64,8 @@ func runWithLostConnections(t *testing.T, connections int, duration time.Duratio
 	return err
 }
 
-// Shutdown does not wait for the response to a probe, the basic.get with which an idle consumer checks its
-// queue.
+// Shutdown waits only briefly for the response to a probe, the basic.get with which an idle consumer checks
+// its queue. It has to wait, because the response can contain a message.
 func TestStopDuringAProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
@@ -81,7 +81,7 @@ func TestStopDuringAProbe(t *testing.T) {
 		require.NoError(t, err)
 		began := time.Now()
 		require.NoError(t, consumer.Run(testContext(t, 1500*time.Millisecond)))
-		require.Less(t, time.Since(began), 1600*time.Millisecond)
+		require.Less(t, time.Since(began), 1600*time.Millisecond+closeTimeout)
 		require.True(t, probed)
 	})
 }

@@ -9,8 +9,6 @@ import (
 	"strconv"
 	"sync"
 	"time"
-
-	"warren/clients/internal/transport"
 )
 
 // streamOffsetKey is both the consumer argument that sets the starting position in a stream, and the header
@@ -155,9 +153,7 @@ func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 	leaderlessChecks := 0 // consecutive checks in which the leader was unreachable
 	for {
 		select {
-		case <-ctx.Done():
-			return
-		case <-sub.Done():
+		case <-sub.active.Done():
 			return
 		case <-time.After(max(sub.timeUntilIdle(idleThreshold), pause)):
 		}
@@ -173,15 +169,11 @@ func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 		}
 
 		messages, err := c.countMessages(ctx, sub)
-		if c.ignoreProbeError(ctx, sub, err) {
-			continue
-		}
-		if err != nil {
-			c.handleProbeFailure(sub, err)
+		succeeded := c.finishProbe(sub, err)
+		if c.probeRefused.Load() {
 			return
 		}
-		c.probeTimeouts.Store(0)
-		if ctx.Err() != nil || sub.Conn.IsBlocked() {
+		if !succeeded || sub.active.Err() != nil || sub.Conn.IsBlocked() {
 			continue
 		}
 
@@ -195,7 +187,7 @@ func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 		if messages == 0 && (previousCount > 0 || sub.healthy.Load()) {
 			leaderlessChecks++
 			if leaderlessChecks == 2 {
-				sub.ReportSilence(errNoLeader, streamCountInterval)
+				c.failOver(ctx, sub, errNoLeader, streamCountInterval)
 				return
 			}
 			continue
@@ -208,14 +200,16 @@ func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 // countMessages queries the number of messages in the stream, using a temporary channel. The result is 0 if
 // the node cannot reach the stream's leader.
 func (c *Consumer) countMessages(ctx context.Context, sub *subscription) (int, error) {
-	timeout := c.beginProbe()
-	ctx, cancel := transport.WithTimeout(ctx, timeout)
-	defer cancel()
-	ch, err := sub.Conn.Open(ctx, timeout)
+	timeout, err := c.beginProbe(ctx, sub)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = ch.Close(ctx) }()
-	q, err := c.declarePassive(ctx, ch, "count the messages in")
+	defer sub.closeProbeChannel(ctx)
+	const operation = "count the messages in"
+	stop := c.watch(sub, operation+" "+c.queue, sub.extend(timeout), timeout)
+	defer stop()
+	began := time.Now()
+	q, err := c.declarePassive(ctx, sub.probeChannel, operation)
+	sub.queueLatency = time.Since(began)
 	return q.Messages, err
 }

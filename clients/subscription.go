@@ -13,16 +13,28 @@ import (
 
 // subscription is a channel with an active basic.consume. While no deliveries arrive, the Consumer sends
 // probes, which are basic.get requests that check that the queue is still available.
+//
+// A subscription is never closed because a response is overdue. The queue may only be slow, and would count a
+// failed delivery for every message that it has assigned to the subscription. Instead, the subscription is
+// retired: the Consumer starts a replacement (see failOver), and the retired subscription waits for its
+// response, handles the messages that it receives, and is then closed. See Consumer.serve.
 type subscription struct {
 	*transport.Channel
-	tag            string               // the consumer tag
-	deliveries     <-chan amqp.Delivery // closed when the channel closes or the broker cancels the consumer
-	probedDelivery *amqp.Delivery       // a message that was fetched by a probe before subscribing, or nil
-	runCtx         context.Context      // the context of Consumer.Run
-	healthy        atomic.Bool          // whether a message has arrived or a probe has succeeded
-	prober         sync.WaitGroup       // the goroutine that sends the probes
-	probeChannel   *transport.Channel   // the channel for probes, or nil
-	probePending   bool                 // whether a failed probe ended the subscription
+	tag      string          // the consumer tag
+	isStream bool            // whether the queue is a stream
+	runCtx   context.Context // done when Consumer.Run shuts down
+	healthy  atomic.Bool     // whether a message has arrived or a probe has succeeded
+
+	subscribed chan struct{}   // closed when the broker has accepted basic.consume
+	active     context.Context // cancelled, with the cause, when the subscription is retired or Run shuts down
+	deactivate context.CancelCauseFunc
+	responsive atomic.Bool   // true from basic.consume-ok or a delivery until the subscription is retired
+	settled    chan struct{} // signalled when unsettled reaches zero
+	finished   chan struct{} // closed when the channel has been closed
+
+	probeChannel *transport.Channel // the channel for probes, or nil
+	probePending atomic.Bool        // whether a probe is in progress or has failed
+	queueLatency time.Duration      // how long the queue took to answer the latest basic.consume or basic.get
 
 	unsettled    atomic.Int64        // deliveries that have not been acknowledged or rejected yet
 	lastActivity transport.Timestamp // when markActive was last called
@@ -30,9 +42,47 @@ type subscription struct {
 	steadyFlow   atomic.Bool         // see beginDelivery; each probe resets it
 	acksLost     atomic.Int64        // handled messages that could not be acknowledged
 
-	mu      sync.Mutex
-	retries map[*time.Timer]func() // failed messages that are waiting to be requeued
-	flushed bool                   // whether flushRetries has been called
+	mu        sync.Mutex
+	retries   map[*time.Timer]func() // failed messages that are waiting to be requeued
+	flushed   bool                   // whether flushRetries has been called
+	unhandled []amqp.Delivery        // messages that no handler took because Run is shutting down
+}
+
+// retire makes the Consumer replace the subscription. A subscription to a stream ends immediately, because a
+// stream has no delivery limit, and the replacement reads the same messages again.
+func (sub *subscription) retire(cause error) {
+	if sub.isStream {
+		sub.Fail(cause)
+	}
+	sub.responsive.Store(false)
+	sub.deactivate(cause)
+}
+
+// awaitSettled waits until every delivery has been settled, the channel has ended, or stop is closed.
+func (sub *subscription) awaitSettled(stop <-chan struct{}) {
+	for sub.unsettled.Load() > 0 {
+		select {
+		case <-sub.settled:
+		case <-sub.Done():
+			return
+		case <-stop:
+			return
+		}
+	}
+}
+
+// awaitRetirement waits until the subscription has to be replaced, and returns the reason. If the channel has
+// ended, it also waits until the channel is closed, so that its messages are back in the queue and the
+// position in a stream is final.
+func (sub *subscription) awaitRetirement() error {
+	<-sub.active.Done()
+	if sub.IsDone() {
+		select {
+		case <-sub.finished:
+		case <-sub.runCtx.Done():
+		}
+	}
+	return context.Cause(sub.active)
 }
 
 // markActive restarts the subscription's idle time, for example after a delivery or a successful probe.
@@ -46,14 +96,20 @@ const steadyFlowInterval = 250 * time.Millisecond
 func (sub *subscription) beginDelivery() {
 	sub.steadyFlow.Store(sub.lastDelivery.Since() < steadyFlowInterval)
 	sub.lastDelivery.Touch()
+	sub.responsive.Store(true)
 	sub.unsettled.Add(1)
 	sub.markActive()
 }
 
 // endDelivery records that a delivery has been processed.
 func (sub *subscription) endDelivery() {
-	sub.unsettled.Add(-1)
 	sub.markActive()
+	if sub.unsettled.Add(-1) == 0 {
+		select {
+		case sub.settled <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // timeUntilIdle returns how much longer the subscription must stay inactive to have been idle for the given

@@ -53,12 +53,13 @@ type confirmTracker struct {
 	// session and must quickly receive a first confirm from each destination (an exchange and routing key).
 	probation *probation
 
-	lastProgress    time.Time           // when the confirm timeout last restarted
-	stalls          int                 // consecutive sessions that ended with overdue confirms
-	smoothedLatency time.Duration       // the moving average of the confirm latency; initially 0
-	peakLatency     time.Duration       // the decaying maximum of the confirm latency
-	firstAttempts   map[destination]int // attempts to get a first confirm, by destination
-	nacks           nackStreaks         // decides when repeated nacks require a new session
+	lastProgress     time.Time           // when the confirm timeout last restarted
+	stalls           int                 // consecutive sessions that ended with overdue confirms
+	smoothedLatency  time.Duration       // the moving average of the confirm latency; initially 0
+	peakLatency      time.Duration       // the decaying maximum of the confirm latency
+	handshakeLatency time.Duration       // the response time during a recent handshake, or 0
+	firstAttempts    map[destination]int // attempts to get a first confirm, by destination
+	nacks            nackStreaks         // decides when repeated nacks require a new session
 }
 
 // newConfirmTracker returns an empty tracker.
@@ -241,15 +242,24 @@ func (t *confirmTracker) retry(m *pendingMessage) {
 	}
 }
 
+// publishRoundTrips is the number of response times by which the default publish timeout is extended while
+// the producer connects. The first confirm is the sixth response, or the eighth with TLS. The rest allows for
+// attempts that timed out.
+const publishRoundTrips = 20
+
 // expire fails the messages whose deadline has passed or whose context is done.
 func (t *confirmTracker) expire(now time.Time) {
 	if t.probation != nil && now.After(t.probation.until) {
 		t.endProbation()
 	}
 	t.cancelSlowReplacement(now)
-	timeout := transport.Timeout(t.cfg.publishTimeout)
+	var extension time.Duration
+	if t.cfg.extendPublishTimeout {
+		extension = publishRoundTrips * t.handshakeLatency
+	}
+	timeout := transport.Timeout(t.cfg.publishTimeout + extension)
 	for m := range t.window.all() {
-		if err := m.checkExpired(now, timeout); err != nil {
+		if err := m.checkExpired(now.Add(-extension), timeout); err != nil {
 			t.giveUp(m, err)
 		}
 	}

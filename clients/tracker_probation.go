@@ -3,6 +3,8 @@ package clients
 import (
 	"math"
 	"time"
+
+	"warren/clients/internal/transport"
 )
 
 // After a failure, a queue takes a few tenths of a second to elect a new leader. Messages that RabbitMQ
@@ -168,8 +170,11 @@ func (t *confirmTracker) recordLatency(latency time.Duration) {
 
 // confirmTimeout returns how long the producer waits without receiving any confirm. It is longer than the
 // configured timeout if previous sessions timed out. If recent confirms were slow, it is at least twice
-// their peak latency, up to five times the configured timeout.
+// their peak latency. Until a session has received a confirm, the timeout also allows for a slow handshake.
 func (t *confirmTracker) confirmTimeout() time.Duration {
 	timeout := t.scaleTimeout(t.cfg.confirmTimeout, t.stalls)
-	return max(timeout, min(2*t.peakLatency, 5*t.cfg.confirmTimeout))
+	if !t.gotConfirm {
+		timeout = max(timeout, transport.LatencyFactor*t.handshakeLatency)
+	}
+	return max(timeout, 2*t.peakLatency)
 }

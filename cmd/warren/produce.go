@@ -40,7 +40,9 @@ type produceFlags struct {
 	// window is the maximum number of unconfirmed messages.
 	window int
 	// timeout is how long a message is retried before it is reported as unconfirmed.
-	timeout    time.Duration
+	timeout time.Duration
+	// timeoutSet is true if --timeout was passed. Otherwise the client extends the timeout on a slow broker.
+	timeoutSet bool
 	exchange   string
 	routingKey string
 	queue      string
@@ -80,6 +82,7 @@ The exit status is 1 if any message was not confirmed.`,
 				// queue stays empty, and the defaults of --exchange and --routing-key apply.
 				p.queue = cmp.Or(p.queue, sampleQueueName())
 			}
+			p.timeoutSet = cmd.Flags().Changed("timeout")
 			return p.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
@@ -90,7 +93,7 @@ The exit status is 1 if any message was not confirmed.`,
 	flags.StringVar(&p.size, "size", "", "pad each message to `SIZE`, such as 1KiB")
 	flags.IntVar(&p.window, "window", 256, "maximum number of unconfirmed messages")
 	flags.DurationVar(&p.timeout, "timeout", 30*time.Second,
-		"how long to retry a message before reporting it as unconfirmed")
+		"how long to retry a message before reporting it as unconfirmed; the default grows on a slow broker")
 	flags.StringVar(&p.exchange, "exchange", topology.DefaultExchange, "`NAME` of the exchange to publish to")
 	flags.StringVar(&p.routingKey, "routing-key", topology.DefaultRoutingKey, "routing `KEY` of the messages")
 	flags.StringVar(&p.queue, "queue", "",
@@ -140,11 +143,15 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	}
 	defer stopServing()
 
-	producer, err := clients.NewProducer(urls, clients.WithWindow(p.window),
-		clients.WithPublishTimeout(p.timeout), clients.WithPublishHook(collector.TimeConfirms),
+	producerOptions := []clients.ProducerOption{
+		clients.WithWindow(p.window), clients.WithPublishHook(collector.TimeConfirms),
 		clients.WithConnectionName("warren produce"), clients.WithLogger(connectionLogger(errOut)),
-		clients.WithAffinity(locate),
-		clients.WithTLSConfig(tlsSettings))
+		clients.WithAffinity(locate), clients.WithTLSConfig(tlsSettings),
+	}
+	if p.timeoutSet {
+		producerOptions = append(producerOptions, clients.WithPublishTimeout(p.timeout))
+	}
+	producer, err := clients.NewProducer(urls, producerOptions...)
 	if err != nil {
 		return err
 	}
@@ -157,10 +164,8 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 		}
 	})
 
-	// Every message in flight completes within the publish timeout, so Close needs only slightly longer.
-	closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.timeout+5*time.Second)
-	defer cancel()
-	closeErr := producer.Close(closeCtx)
+	// Every message in flight completes within the publish timeout, so Close needs no deadline.
+	closeErr := producer.Close(context.WithoutCancel(ctx))
 	stopLiveStats()
 
 	// The summary is printed even after a failure, because it shows what happened to each message.

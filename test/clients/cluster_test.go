@@ -89,6 +89,9 @@ func declareNamedQueue(t testing.TB, uri, name string, args amqp.Table) {
 	t.Helper()
 	all := amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 3}
 	maps.Copy(all, args)
+	if all["x-queue-type"] != "quorum" {
+		delete(all, "x-quorum-initial-group-size")
+	}
 	_, err := dialBroker(t, uri).QueueDeclare(name, true, false, false, false, all)
 	require.NoError(t, err)
 }

@@ -3,21 +3,25 @@
 package clients_test
 
 import (
+	"bytes"
 	"context"
-	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
 
-// proxy forwards TCP connections, and breaks them on demand.
+// proxy forwards TCP connections, and delays or breaks them on demand.
 type proxy struct {
 	listener net.Listener
 	// target is the address that connections are forwarded to.
 	target     string
 	goroutines sync.WaitGroup
+	// responseDelay is the time.Duration by which everything that the target sends is delayed.
+	responseDelay atomic.Int64
 
 	mu   sync.Mutex
 	open map[net.Conn]struct{} // both ends of every connection
@@ -59,14 +63,35 @@ func (p *proxy) accept() {
 		p.open[client] = struct{}{}
 		p.open[server] = struct{}{}
 		p.mu.Unlock()
-		p.goroutines.Go(func() { p.pipe(client, server) })
-		p.goroutines.Go(func() { p.pipe(server, client) })
+		p.goroutines.Go(func() { p.pipe(client, server, &p.responseDelay) })
+		p.goroutines.Go(func() { p.pipe(server, client, new(atomic.Int64)) })
 	}
 }
 
 // pipe copies data in one direction until either end closes, and then closes both ends.
-func (p *proxy) pipe(to, from net.Conn) {
-	_, _ = io.Copy(to, from)
+func (p *proxy) pipe(to, from net.Conn, delay *atomic.Int64) {
+	type chunk struct {
+		data []byte
+		due  time.Time
+	}
+	chunks := make(chan chunk, 256)
+	p.goroutines.Go(func() {
+		defer close(chunks)
+		buffer := make([]byte, 32<<10)
+		for {
+			n, err := from.Read(buffer)
+			if err != nil {
+				return
+			}
+			chunks <- chunk{bytes.Clone(buffer[:n]), time.Now().Add(time.Duration(delay.Load()))}
+		}
+	})
+	for c := range chunks {
+		time.Sleep(time.Until(c.due))
+		if _, err := to.Write(c.data); err != nil {
+			_ = from.Close() // ends the goroutine that reads
+		}
+	}
 	_ = to.Close()
 	_ = from.Close()
 	p.mu.Lock()

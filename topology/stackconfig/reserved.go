@@ -172,7 +172,7 @@ var reservations = []reservation{
 // parameters that Warren does not depend on.
 var OverridableKeys = []string{
 	"queue_leader_locator", "queue_master_locator", "anonymous_login_user",
-	"log.file",
+	"log.file", "handshake_timeout", "ssl_handshake_timeout",
 	"tcp_listen_options.backlog", "tcp_listen_options.nodelay", "tcp_listen_options.keepalive",
 	"stream.advertised_host", "stream.advertised_port",
 	"stream.advertised_tls_host", "stream.advertised_tls_port",

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -24,6 +25,7 @@ type Channel struct {
 	silenceTimeout time.Duration   // see Conn.Open
 	ctx            context.Context // cancelled, with the cause, when the channel ends
 	cancel         context.CancelCauseFunc
+	protected      atomic.Bool // see Protect
 	listeners      sync.WaitGroup
 	release        func() // removes the channel from the connection's counts of channels and users
 }
@@ -47,7 +49,8 @@ func (c *Conn) Open(ctx context.Context, silenceTimeout time.Duration) (*Channel
 		removeUser()
 	})
 	giveUp := func(cause error) bool { return c.abortIfUnresponsive(cause, silenceTimeout) }
-	opened, err := await(ctx, "open a channel", giveUp, func() (*amqp.Channel, error) {
+	began := time.Now()
+	opened, err := await(ctx, c.retired, "open a channel", giveUp, func() (*amqp.Channel, error) {
 		opened, err := c.amqp.Channel()
 		if err == nil && ctx.Err() != nil { // the caller has already given up
 			return nil, errors.Join(ctx.Err(), opened.Close())
@@ -58,11 +61,20 @@ func (c *Conn) Open(ctx context.Context, silenceTimeout time.Duration) (*Channel
 		release()
 		return nil, err
 	}
+	c.Latency.Record(time.Since(began))
 	ch := &Channel{Channel: opened, Conn: c, silenceTimeout: silenceTimeout, release: release}
 	ch.ctx, ch.cancel = context.WithCancelCause(context.Background())
 	// When the connection fails, amqp091-go closes its channels with the connection's error.
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
-	ch.Listen(func() { ch.Fail(closeReason(<-closed)) })
+	stop := context.AfterFunc(c.retired, func() {
+		if !ch.protected.Load() {
+			ch.Fail(c.Cause())
+		}
+	})
+	ch.Listen(func() {
+		defer stop()
+		ch.Fail(closeReason(<-closed))
+	})
 	return ch, nil
 }
 
@@ -98,14 +110,14 @@ func (ch *Channel) Fail(cause error) { ch.cancel(cause) }
 
 // ReportSilence ends a channel that has received no response for the given duration, and then calls
 // [Conn.ReportSilence].
-func (ch *Channel) ReportSilence(cause error, silence time.Duration) (aborted bool) {
+func (ch *Channel) ReportSilence(cause error, silence time.Duration) (ended bool) {
 	ch.Fail(cause)
 	return ch.Conn.ReportSilence(cause, silence)
 }
 
 // Abandon ends the channel after an amqp091-go call has failed with err. It first waits briefly for the
 // close notification, whose reason is more useful than the call's own error, which is often just "not
-// open". If no notification arrives within abandonTimeout, it aborts the whole connection.
+// open". If no notification arrives within abandonTimeout, it retires the whole connection.
 func (ch *Channel) Abandon(err error) {
 	timer := time.NewTimer(abandonTimeout)
 	defer timer.Stop()
@@ -113,7 +125,7 @@ func (ch *Channel) Abandon(err error) {
 	case <-ch.Done():
 	case <-ch.Conn.Done():
 	case <-timer.C:
-		ch.Conn.Abort(err)
+		ch.Conn.retire(err)
 	}
 	ch.Fail(err)
 }
@@ -125,7 +137,11 @@ func Await[T any](ctx context.Context, ch *Channel, operation string, call func(
 		ch.Fail(cause)
 		return ch.Conn.abortIfUnresponsive(cause, ch.silenceTimeout)
 	}
-	return await(ctx, operation, giveUp, call)
+	retired := ch.Conn.retired
+	if ch.protected.Load() {
+		retired = context.Background()
+	}
+	return await(ctx, retired, operation, giveUp, call)
 }
 
 // Call runs an amqp091-go call, and stops waiting for it when ctx is done. The call must not write to
@@ -135,15 +151,20 @@ func (ch *Channel) Call(ctx context.Context, operation string, call func() error
 	return err
 }
 
-// Close closes the channel with the AMQP closing handshake, waiting until ctx is done or closeTimeout
-// expires. It then waits for the channel's goroutines to exit. It returns an error unless the broker
-// completed the handshake.
+// Close is like Shutdown, but waits at most for the connection's CloseTimeout.
 func (ch *Channel) Close(ctx context.Context) error {
-	defer ch.release()
-	ctx, cancel := WithTimeout(ctx, closeTimeout)
+	ctx, cancel := WithTimeout(ctx, ch.Conn.CloseTimeout())
 	defer cancel()
+	return ch.Shutdown(ctx)
+}
+
+// Shutdown closes the channel with the AMQP closing handshake, waiting until ctx is done. It then waits for
+// the channel's goroutines to exit. It returns an error unless the broker completed the handshake.
+func (ch *Channel) Shutdown(ctx context.Context) error {
+	defer ch.release()
+	defer ch.unprotect()
 	err := errors.New("the channel was lost")
-	if !ch.Conn.IsDone() && !ch.IsClosed() {
+	if !ch.Conn.isAborted() && !ch.IsClosed() {
 		err = ch.Call(ctx, "close the channel", ch.Channel.Close)
 	}
 	if !ch.Abandoned() {
@@ -156,7 +177,7 @@ func (ch *Channel) Close(ctx context.Context) error {
 // Abandoned reports whether the channel is still open after Close, because the broker did not respond and
 // the connection was kept for its other users. Outstanding publisher confirms then complete only when the
 // connection ends. Despite its name, it does not report whether Abandon was called.
-func (ch *Channel) Abandoned() bool { return !ch.IsClosed() && !ch.Conn.IsDone() }
+func (ch *Channel) Abandoned() bool { return !ch.IsClosed() && !ch.Conn.isAborted() }
 
 // limitTTL is how long a learned channel limit is trusted, since an operator may raise it.
 const limitTTL = 5 * time.Minute

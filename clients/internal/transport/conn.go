@@ -16,7 +16,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// closeTimeout is the timeout for closing a channel or a connection.
+// closeTimeout is the timeout for closing a channel or a connection, unless the broker is slow.
 const closeTimeout = 2 * time.Second
 
 // FrameOverhead is the number of bytes in a content header frame that are not available for message
@@ -27,6 +27,9 @@ const FrameOverhead = 8 + 14
 // each with its own channel. A failed Conn is never repaired, only replaced.
 type Conn struct {
 	Endpoint Endpoint
+	// Latency is the response time of the node, measured during the handshake and whenever a channel is
+	// opened. Neither involves other nodes, so a partitioned node does not appear to be slow.
+	Latency *Latency
 
 	amqp         *amqp.Connection
 	socket       *socket
@@ -39,10 +42,15 @@ type Conn struct {
 	openSlots    chan struct{}   // a semaphore that limits concurrent attempts to open a channel
 	ctx          context.Context // cancelled, with the cause, when the connection ends
 	cancel       context.CancelCauseFunc
+	retired      context.Context // cancelled if the connection ends but stays open for protected channels
+	markRetired  context.CancelCauseFunc
+	aborted      context.Context // cancelled when the socket is closed
+	markAborted  context.CancelFunc
 	// listeners tracks the goroutines that receive amqp091-go's close and blocked notifications.
 	listeners sync.WaitGroup
 
 	mu              sync.Mutex
+	protected       int // the number of protected channels
 	blocking        Blocking
 	blockingChanged chan struct{} // closed when blocking changes
 }
@@ -60,9 +68,12 @@ func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
 	s.lastRead.Store(nil)
 	c := &Conn{
 		Endpoint: e, amqp: conn, socket: s, shared: cfg.Shared, channelLimit: cfg.Channels,
-		openSlots: make(chan struct{}, maxOpening), blockingChanged: make(chan struct{}),
+		openSlots: make(chan struct{}, maxOpening), blockingChanged: make(chan struct{}), Latency: &s.latency,
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
+	c.retired, c.markRetired = context.WithCancelCause(context.Background())
+	c.aborted, c.markAborted = context.WithCancel(context.Background())
+	s.owner.Store(c)
 	// amqp091-go drops a notification that is not received within 5 s. These listeners never block, and their
 	// buffers are larger than the number of notifications that a broker sends in that time.
 	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
@@ -165,15 +176,15 @@ func (c *Conn) WasHealthy() bool { return c.healthy.Load() }
 // Touch records that the broker has responded.
 func (c *Conn) Touch() { c.lastResponse.Touch() }
 
-// ReportSilence is called by a user that has received no response for the duration silence. It aborts the
+// ReportSilence is called by a user that has received no response for the duration silence. It retires the
 // connection and returns true, except that it keeps a connection that has other users if the silence does
 // not show that the connection is dead: either the broker has blocked the connection, or some user has
 // received a response within that duration.
-func (c *Conn) ReportSilence(cause error, silence time.Duration) (aborted bool) {
+func (c *Conn) ReportSilence(cause error, silence time.Duration) (ended bool) {
 	if c.users.Load() > 1 && (c.IsBlocked() || c.lastResponse.Since() < silence) {
 		return false
 	}
-	c.Abort(cause)
+	c.retire(cause)
 	return true
 }
 
@@ -189,7 +200,7 @@ func (c *Conn) abortIfUnresponsive(cause error, silence time.Duration) (aborted 
 	if (hasOtherUsers && !timedOut) || (c.shared && cancelled) {
 		return false
 	}
-	return c.ReportSilence(cause, silence)
+	return c.ReportSilence(cause, silence) && c.isAborted()
 }
 
 // Done returns a channel that is closed when the connection ends.
@@ -214,19 +225,28 @@ func (c *Conn) Cause() error { return context.Cause(c.ctx) }
 // broker. Only the first cause is recorded.
 func (c *Conn) Abort(cause error) {
 	c.cancel(cause)
+	c.markAborted()
 	_ = c.socket.Close()
 }
 
+// CloseTimeout returns the timeout for closing the connection or one of its channels.
+func (c *Conn) CloseTimeout() time.Duration { return max(closeTimeout, LatencyFactor*c.Latency.Last()) }
+
+// WriteTimedOut reports whether a write has failed because the broker stopped reading.
+func (c *Conn) WriteTimedOut() bool { return c.socket.writeTimedOut.Load() }
+
 // Close closes the connection with the AMQP closing handshake, which ensures that the broker has processed
 // everything that was sent. It skips the handshake if the connection has already ended, and stops waiting
-// when ctx is done or closeTimeout expires. It then waits for the connection's goroutines to exit. It
+// when ctx is done or CloseTimeout expires. It then waits for the connection's goroutines to exit. It
 // returns an error unless the broker completed the handshake.
 func (c *Conn) Close(ctx context.Context) error {
 	err := errors.New("the connection was lost")
 	if !c.IsDone() {
-		ctx, cancel := WithTimeout(ctx, closeTimeout)
+		ctx, cancel := WithTimeout(ctx, c.CloseTimeout())
 		defer cancel()
-		_, err = await(ctx, "close", c.alwaysAbort, func() (struct{}, error) { return struct{}{}, c.amqp.Close() })
+		_, err = await(ctx, c.retired, "close", c.alwaysAbort, func() (struct{}, error) {
+			return struct{}{}, c.amqp.Close()
+		})
 		if err != nil && strings.Contains(err.Error(), net.ErrClosed.Error()) {
 			err = nil // another user aborted the connection at the same time, so it is closed anyway
 		}

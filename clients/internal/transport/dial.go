@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -20,6 +21,10 @@ type Config struct {
 	Shared bool
 	// Timeout is how long an endpoint can be silent before an attempt to connect fails. Zero means no timeout.
 	Timeout time.Duration
+	// WriteTimeout is how long a write can make no progress. Zero selects DefaultWriteTimeout.
+	WriteTimeout time.Duration
+	// HandshakeLatency receives the response time while the handshake is still in progress. It may be nil.
+	HandshakeLatency *Latency
 	// HedgeDelay is how long to wait before starting a second, parallel attempt to connect. Zero disables the
 	// second attempt. See Dial.
 	HedgeDelay time.Duration
@@ -151,7 +156,11 @@ func dialOnce(ctx context.Context, e Endpoint, cfg Config, lastRead *Timestamp) 
 			if err != nil {
 				return nil, err
 			}
-			s = &socket{Conn: conn}
+			s = &socket{
+				Conn:             conn,
+				writeTimeout:     cmp.Or(cfg.WriteTimeout, DefaultWriteTimeout),
+				handshakeLatency: cmp.Or(cfg.HandshakeLatency, new(Latency)),
+			}
 			s.lastRead.Store(lastRead)
 			stop = context.AfterFunc(ctx, func() { _ = conn.Close() })
 			return s, nil

@@ -1,16 +1,18 @@
 package transport
 
 import (
+	"errors"
 	"net"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// writeTimeout is the timeout for a single write to the socket. A write may time out up to a second early,
-// because the deadline is extended only once per second. A write blocks only if the kernel's buffer is full
-// because the peer has stopped reading or is gone.
-const writeTimeout = 5 * time.Second
+// DefaultWriteTimeout is how long a write to the socket can make no progress. A write may time out up to a
+// second early, because the deadline is extended only once per second. A write blocks only if the kernel's
+// buffer is full because the peer has stopped reading or is gone.
+const DefaultWriteTimeout = 5 * time.Second
 
 // maxCorkedBytes is the maximum number of bytes that a socket buffers while it is corked, that is, while it
 // collects writes instead of sending them.
@@ -26,7 +28,12 @@ type socket struct {
 	net.Conn
 	// lastRead points to the time at which data last arrived. It is updated on every read during the
 	// handshake, and is nil afterwards.
-	lastRead atomic.Pointer[Timestamp]
+	lastRead         atomic.Pointer[Timestamp]
+	owner            atomic.Pointer[Conn] // nil during the handshake
+	latency          Latency              // see Conn.Latency
+	handshakeLatency *Latency             // see Config.HandshakeLatency
+	writeTimeout     time.Duration
+	writeTimedOut    atomic.Bool
 
 	mu            sync.Mutex
 	blocked       bool      // whether the broker has blocked the connection
@@ -37,13 +44,37 @@ type socket struct {
 	buffer  []byte     // the data collected while the socket is corked
 }
 
-// Read reads from the connection and, during the handshake, records when data arrived.
+// Read reads from the connection. During the handshake, it records when data arrived and how long that took.
+// Afterwards, it retires the connection if the read deadline expires, which means that heartbeats are
+// missing.
 func (s *socket) Read(p []byte) (int, error) {
+	began := time.Now()
 	n, err := s.Conn.Read(p)
 	if lastRead := s.lastRead.Load(); lastRead != nil && n > 0 {
 		lastRead.Touch()
+		// A response can take several reads, of which only the first has to wait.
+		slowest := max(s.latency.Last(), time.Since(began))
+		s.latency.Record(slowest)
+		s.handshakeLatency.Record(slowest)
 	}
-	return n, err
+	owner := s.owner.Load()
+	if owner == nil || !errors.Is(err, os.ErrDeadlineExceeded) {
+		return n, err
+	}
+	owner.retire(errNoHeartbeat)
+	if owner.isAborted() {
+		return n, err
+	}
+	_ = s.SetReadDeadline(time.Now().Add(heartbeatGrace)) // fails only on a closed socket
+	return s.Conn.Read(p)
+}
+
+// SetReadDeadline is called by amqp091-go to detect missing heartbeats. It allows for a slow broker.
+func (s *socket) SetReadDeadline(t time.Time) error {
+	if !t.IsZero() {
+		t = t.Add(s.latency.Recent())
+	}
+	return s.Conn.SetReadDeadline(t)
 }
 
 // Write writes p, or buffers it if the socket is corked.
@@ -95,7 +126,17 @@ func (s *socket) write(p []byte) (int, error) {
 		s.setWriteDeadlineLocked(now)
 	}
 	s.mu.Unlock()
-	return s.Conn.Write(p)
+	n, err := s.Conn.Write(p)
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		return n, err
+	}
+	if n == 0 {
+		s.writeTimedOut.Store(true)
+		return 0, err
+	}
+	// The broker is reading slowly, so continue with a new deadline.
+	rest, err := s.write(p[n:])
+	return n + rest, err
 }
 
 // SetDeadline is called by amqp091-go, which clears the deadline after the handshake. It resets
@@ -111,7 +152,7 @@ func (s *socket) SetDeadline(t time.Time) error {
 // write also fails.
 func (s *socket) setWriteDeadlineLocked(now time.Time) {
 	s.deadlineSetAt = now
-	_ = s.SetWriteDeadline(now.Add(writeTimeout))
+	_ = s.SetWriteDeadline(now.Add(s.writeTimeout))
 }
 
 // setBlocked suspends or restores the write deadline. This also affects a write that is in progress.

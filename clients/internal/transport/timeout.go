@@ -26,8 +26,9 @@ func WithTimeout(ctx context.Context, d time.Duration) (context.Context, context
 // await runs an amqp091-go call, which does not accept a context. If ctx is done before the call returns,
 // await calls giveUp with the cause, and returns an error. giveUp reports whether it has aborted the
 // connection. That unblocks the call, so in that case await waits for the call to end before it returns.
+// await also stops waiting, without calling giveUp, when retired is done.
 func await[T any](
-	ctx context.Context, operation string, giveUp func(error) (aborted bool), call func() (T, error),
+	ctx, retired context.Context, operation string, giveUp func(error) (aborted bool), call func() (T, error),
 ) (T, error) {
 	type result struct {
 		value T
@@ -44,6 +45,9 @@ func await[T any](
 			return r.value, fmt.Errorf("%s: %w", operation, r.err)
 		}
 		return r.value, nil
+	case <-retired.Done():
+		var zero T
+		return zero, fmt.Errorf("%s: %w", operation, context.Cause(retired))
 	case <-ctx.Done():
 		cause := fmt.Errorf("%s: no response: %w", operation, context.Cause(ctx))
 		if giveUp(cause) {

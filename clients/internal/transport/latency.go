@@ -1,0 +1,44 @@
+package transport
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// LatencyFactor is how many times longer than the previous response the next response may take.
+	LatencyFactor = 4
+	// latencyLifetime is how long a response time counts as recent, as a multiple of that response time.
+	latencyLifetime = 10
+)
+
+// Latency remembers how long the broker's latest response took. The zero value is ready to use. It is safe
+// for concurrent use.
+type Latency struct {
+	last       atomic.Int64
+	recordedAt Timestamp
+}
+
+// Record stores a response time, which replaces the previous response time.
+func (l *Latency) Record(d time.Duration) {
+	l.recordedAt.Touch()
+	l.last.Store(int64(d))
+}
+
+// Last returns the latest response time, regardless of its age.
+func (l *Latency) Last() time.Duration { return time.Duration(l.last.Load()) }
+
+// Recent returns the latest response time, or 0 if it is old. A slow period that has ended therefore does
+// not delay the detection of a failure.
+func (l *Latency) Recent() time.Duration {
+	last := l.Last()
+	if l.recordedAt.Since() > latencyLifetime*last {
+		return 0
+	}
+	return last
+}
+
+// Extend returns timeout, or a longer timeout if the recent response time requires it.
+func (l *Latency) Extend(timeout time.Duration) time.Duration {
+	return max(timeout, LatencyFactor*l.Recent())
+}

@@ -138,6 +138,12 @@ func (c *Cluster) ReconcileJobName() string { return c.NetworkName() + "-" + Rec
 // state from another. Programs that read the state look the resource up by this name.
 const OwnerResource = "owner"
 
+// SecretsResource is the name of the Pulumi resource that stores the generated passwords and Erlang cookie.
+const SecretsResource = "secrets"
+
+// ApplicationResource is the name of the Pulumi resource that represents the application's definitions.
+const ApplicationResource = "application"
+
 // AuthorityResource is the name of the Pulumi resource that stores the key and certificate of the stack's
 // own CA.
 const AuthorityResource = "ca"

@@ -96,6 +96,13 @@ type Outputs struct {
 // the state.
 const ClusterType = "warren:index:Cluster"
 
+// These are the Pulumi type tokens of a cluster's child components.
+const (
+	NodeComponentType = "warren:index:Node"
+	LoadBalancerType  = "warren:index:LoadBalancer"
+	MonitoringType    = "warren:index:Monitoring"
+)
+
 // AddressesVariable is the name of an environment variable. If the variable is set, the Pulumi program
 // writes the stack outputs, without secrets, to the file that it names. Reading that file is faster than
 // querying Pulumi for the outputs. For a deployment that changes nothing, that query would account for a

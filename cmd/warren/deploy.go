@@ -16,6 +16,7 @@ import (
 	"warren/infra/deploy"
 	"warren/infra/program"
 	"warren/internal/project"
+	"warren/internal/terminal"
 )
 
 func newPreview(opts *options) *cobra.Command {
@@ -49,8 +50,8 @@ func newUp(opts *options) *cobra.Command {
 		Use:   "up [flags] [-- PULUMI_FLAG...]",
 		Short: "Create or update the cluster and its definitions",
 		Long: `Create or update the cluster that Pulumi.<stack>.yaml describes, including the queues and users in its
-definitions files. The command fetches the images, cleans up after any deployment that was killed, and
-runs "pulumi up". It is safe to run again at any time.
+definitions files. The command fetches the images, cleans up after any deployment that was killed,
+repairs a state that has lost track of the cluster, and runs "pulumi up". It is safe to run again at any time.
 
 For a protected stack, the command shows the changes and asks for confirmation first. Without a
 terminal, a deployment that restarts or removes a node or a load balancer of a protected stack
@@ -106,7 +107,8 @@ func newDown(opts *options) *cobra.Command {
 		Short: "Delete the cluster and all its messages",
 		Long: `Delete the cluster, all its messages and the stack's Pulumi state. Pulumi.<stack>.yaml is kept.
 
-Stacks are protected from deletion unless warren:protect is set to false.
+Stacks are protected from deletion unless warren:protect is set to false. If the project has several
+stacks, name the stack with --stack, or confirm the selected stack at the prompt.
 
 Arguments after "--" are passed to Pulumi.`,
 		Example: `  # Delete the stack "dev"
@@ -115,6 +117,9 @@ Arguments after "--" are passed to Pulumi.`,
   # Remove the state of a stack whose containers and volumes no longer exist
   warren down --stack staging --lost`,
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
+		if err := opts.confirmStackToDelete(cmd); err != nil {
+			return err
+		}
 		err := s.Down(cmd.Context())
 		if protected, ok := errors.AsType[*deploy.ProtectedError](err); ok {
 			// The number of messages only adds detail to the refusal, so a failure to get it is ignored.
@@ -180,8 +185,8 @@ func (o *options) stackCommand(
 	return cmd
 }
 
-// checkStackSelection rejects every way of selecting a stack other than --stack. Otherwise a mistake such
-// as `warren down prod` would act on the default stack.
+// checkStackSelection rejects the ways of selecting a stack that Warren does not support. Otherwise a
+// mistake such as `warren down prod` would act on the default stack.
 func (o *options) checkStackSelection(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
 		return fmt.Errorf("%s does not accept the argument %s: select a stack with --stack", cmd.Name(), args[0])
@@ -192,13 +197,30 @@ func (o *options) checkStackSelection(cmd *cobra.Command, args []string) error {
 			return fmt.Errorf("%s does not accept --%s", cmd.Name(), flag)
 		}
 	}
-	for _, variable := range []string{"STACK", "PULUMI_STACK"} {
-		if name := os.Getenv(variable); name != "" && name != o.stack && !cmd.Flags().Changed("stack") {
-			return fmt.Errorf("%s is set in the environment, but warren does not use it: select the stack with "+
-				"--stack", variable)
-		}
+	if name := os.Getenv("STACK"); name != "" && name != o.stack && !cmd.Flags().Changed("stack") {
+		return errors.New("STACK is set in the environment, but warren does not use it: select the stack with " +
+			"--stack")
 	}
 	return nil
+}
+
+// confirmStackToDelete returns an error unless it is certain which stack `warren down` is meant to delete. A
+// default is not enough if the project has other stacks, because the selection may have been made long
+// ago, or in another terminal.
+func (o *options) confirmStackToDelete(cmd *cobra.Command) error {
+	root, err := project.Find(".")
+	if err != nil {
+		return err
+	}
+	others := slices.DeleteFunc(project.Stacks(root), func(name string) bool { return name == o.stack })
+	if cmd.Flags().Changed("stack") || len(others) == 0 {
+		return nil
+	}
+	if !terminal.Is(cmd.InOrStdin()) {
+		return fmt.Errorf("nothing was deleted, because the project has several stacks. To delete the current "+
+			"stack, %s, with all its messages, run `warren down --stack %[1]s`", o.stack)
+	}
+	return confirm(cmd, false, fmt.Sprintf("This deletes stack %s with all its messages.", o.stack))
 }
 
 // newLanguagePlugin returns the hidden command that Pulumi runs as the language plugin of a project created

@@ -2,10 +2,13 @@ package main
 
 import (
 	"io"
+	"os"
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestMistakenStackSelectionIsRejected(t *testing.T) {
@@ -37,4 +40,25 @@ func TestMistakenStackSelectionIsRejected(t *testing.T) {
 	assert.ErrorContains(t, run("down"), "STACK is set in the environment")
 	// An explicit --stack overrides the variable, so the command gets as far as looking for the project.
 	assert.ErrorContains(t, run("down --stack staging"), "no Pulumi.yaml")
+}
+
+func TestDownDoesNotGuessBetweenStacks(t *testing.T) {
+	t.Chdir(t.TempDir())
+	confirmDown := func(args ...string) error {
+		cmd := &cobra.Command{}
+		cmd.SetIn(strings.NewReader("y\n"))
+		var opts options
+		cmd.Flags().StringVar(&opts.stack, "stack", defaultStack(), "")
+		require.NoError(t, cmd.ParseFlags(args))
+		return opts.confirmStackToDelete(cmd)
+	}
+	require.NoError(t, os.WriteFile("Pulumi.yaml", nil, 0o600))
+	require.NoError(t, os.WriteFile("Pulumi.dev.yaml", nil, 0o600))
+	assert.NoError(t, confirmDown(), "there is only one stack")
+
+	require.NoError(t, os.WriteFile("Pulumi.staging.yaml", nil, 0o600))
+	assert.ErrorContains(t, confirmDown(), "`warren down --stack dev`")
+	t.Setenv("PULUMI_STACK", "organization/shop/staging")
+	assert.ErrorContains(t, confirmDown(), "`warren down --stack staging`")
+	assert.NoError(t, confirmDown("--stack", "dev"))
 }

@@ -32,6 +32,8 @@ type restoreFlags struct {
 	// lost confirms that the cluster in Pulumi's state no longer exists. trust accepts the risks of an
 	// archive, such as a missing signature, without a prompt.
 	lost, trust bool
+	// state restores only the Pulumi state of a cluster that still exists.
+	state bool
 }
 
 func newRestore(opts *options) *cobra.Command {
@@ -44,6 +46,9 @@ the archive is read from standard input.
 
 Run this command in an empty directory or in the project directory. Existing files are kept. The restore
 is refused if the stack has data. If it is interrupted, run the same command again.
+
+With --state, only the project's files and the Pulumi state are restored, for a cluster that is still
+running. The cluster is not changed, and the archive may be older than the last deployment.
 
 With --queue, the messages of the named queues are added to the running cluster instead. A queue that
 does not exist is declared, together with its bindings.
@@ -60,6 +65,9 @@ else random passwords.`,
   # Recreate a stack whose three hosts are lost, on new machines
   warren restore prod.warren --lost --host root@192.0.2.1 --host root@192.0.2.2 --host root@192.0.2.3
 
+  # Get back the lost Pulumi state of a running cluster
+  warren restore prod.warren --state
+
   # Add the saved messages of one queue to the running cluster
   warren restore prod.warren --queue orders
 
@@ -68,6 +76,10 @@ else random passwords.`,
 		Args: cobra.MatchAll(cobra.MinimumNArgs(1), checkArchiveIsAlone),
 		RunE: func(cmd *cobra.Command, files []string) error {
 			isDefinitions := len(files) > 1 || len(flags.queues) == 0 && !isArchive(files[0])
+			if isDefinitions && flags.state {
+				return fmt.Errorf("--state needs one archive from `warren backup`, which %s is not",
+					strings.Join(files, " "))
+			}
 			if isDefinitions {
 				return opts.withCluster(opts.restoreDefinitions)(cmd, files)
 			}
@@ -94,6 +106,10 @@ else random passwords.`,
 	cmd.Flags().StringVar(&flags.image, "image", "",
 		"RabbitMQ `IMAGE` of the temporary node that reads the archive for --queue (default: the image in use "+
 			"at the time of the backup)")
+	cmd.Flags().BoolVar(&flags.state, "state", false,
+		"restore only the Pulumi state of a running cluster, without changing the cluster")
+	cmd.MarkFlagsMutuallyExclusive("state", "queue")
+	cmd.MarkFlagsMutuallyExclusive("state", "lost")
 	return cmd
 }
 
@@ -200,7 +216,27 @@ func (o *options) restoreStack(cmd *cobra.Command, a *backup.Archive, flags rest
 		return err
 	}
 	defer target.Close()
+	if flags.state {
+		return restoreState(cmd, a, target)
+	}
 	return a.RestoreStack(cmd.Context(), target, o.restoreOptions(cmd))
+}
+
+// restoreState runs `warren restore --state`.
+func restoreState(cmd *cobra.Command, a *backup.Archive, target *deploy.RestoreTarget) error {
+	differences, err := target.RestoreState(cmd.Context(), a.StackFiles())
+	if err != nil {
+		return err
+	}
+	out := cmd.OutOrStdout()
+	fmt.Fprintf(out, "The state of stack %s is restored. The cluster was not changed.\n", a.Stack)
+	if differences != "" {
+		fmt.Fprintf(out, "\nWarning: the project's files do not match the cluster: %s\n\nIf settings, passwords "+
+			"or definitions have changed since the backup, do not run `warren up` yet, because it would undo those "+
+			"changes. Enter them again, and repeat this command. Until then, the stack outputs may be out of date.\n",
+			strings.TrimSpace(differences))
+	}
+	return nil
 }
 
 func (o *options) restoreOptions(cmd *cobra.Command) backup.RestoreOptions {

@@ -78,7 +78,7 @@ and select a stack with --stack if the project has several.`,
 	}
 	flags := root.PersistentFlags()
 	flags.StringVarP(&opts.stack, "stack", "s", "",
-		"`NAME` of the Pulumi stack (default: the project's only stack, or dev)")
+		"`NAME` of the Pulumi stack (default: the stack selected in Pulumi, the project's only stack, or dev)")
 	flags.StringVar(&opts.cluster, "cluster", "",
 		"`NAME` of the cluster, if your own Pulumi program deploys several in one stack")
 	flags.StringVar(&opts.outputsFile, "outputs", "",
@@ -102,16 +102,13 @@ and select a stack with --stack if the project has several.`,
 	return root
 }
 
-// defaultStack returns the name of the project's only stack, or "dev" if there is not exactly one.
+// defaultStack returns the stack that a command without --stack acts on.
 func defaultStack() string {
 	root, err := project.Find(".")
 	if err != nil {
-		return "dev"
+		return project.FallbackStack
 	}
-	if stacks := project.Stacks(root); len(stacks) == 1 {
-		return stacks[0]
-	}
-	return "dev"
+	return project.DefaultStack(context.Background(), root)
 }
 
 // readOutputs returns the outputs of the selected stack, from Pulumi or from the --outputs file.

@@ -249,7 +249,7 @@ func describeChanges(changes []definitions.Change) (lines []string) {
 func (d *deployment) declareApplication(
 	ctx *pulumi.Context, predecessor pulumi.Resource,
 ) (*pulumi.Stash, error) {
-	name := d.name("application")
+	name := d.name(topology.ApplicationResource)
 	changeCount := english.Plural(len(d.changes), "change")
 	apply, err := ctx.RegisterResourceHook("declare-"+name, func(*pulumi.ResourceHookArgs) error {
 		if err := d.applyApplication(d.waitCtx); err != nil {

@@ -168,7 +168,8 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 	// component wait until the cluster is ready.
 	protect, err := pulumi.NewStash(ctx, d.name(topology.ProtectResource),
 		&pulumi.StashArgs{Input: pulumi.Bool(true)},
-		pulumi.Parent(c), pulumi.Protect(d.Topology.Protected), after(ready...))
+		pulumi.Parent(c), pulumi.Protect(d.Topology.Protected), after(ready...),
+		pulumi.DependsOn(d.protectedResources(hosts)))
 	if err != nil {
 		return err
 	}
@@ -196,6 +197,26 @@ func (d *deployment) checkLeavingNodes(ctx *pulumi.Context) error {
 		return d.fail(ctx, d.cluster, fmt.Errorf("%w. Deploy again, without --target or --exclude", err))
 	}
 	return nil
+}
+
+// protectedResources returns the resources that the protect resource depends on. A component stands for its
+// children. The dependencies must be direct, because a chain of dependencies breaks when a refresh removes
+// one of its links from the state.
+func (d *deployment) protectedResources(hosts map[string]*dockerHost) []pulumi.Resource {
+	resources := slices.Concat(d.stashes, d.pins)
+	for _, h := range hosts {
+		resources = append(resources, h.network)
+	}
+	for _, n := range d.cluster.Nodes {
+		resources = append(resources, n)
+	}
+	for _, lb := range d.cluster.LoadBalancers {
+		resources = append(resources, lb)
+	}
+	for _, m := range d.cluster.Monitoring {
+		resources = append(resources, m)
+	}
+	return resources
 }
 
 // declareNodes declares the nodes in the order that the planner has chosen. order divides the nodes into

@@ -16,6 +16,7 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/internals"
 
+	"warren/infra/preflight"
 	"warren/topology"
 )
 
@@ -104,17 +105,32 @@ func beforeCreate(
 }
 
 // preventReplacement returns a resource option that stops Pulumi from recreating a resource that is in use,
-// as `pulumi up --replace` would do. The description names the resource in the error, for example "the
-// volume x".
+// because of `pulumi up --replace` or because the state has lost track of it. The description names the
+// resource in the error, for example "the volume x".
 func preventReplacement(
 	ctx *pulumi.Context, name, description string, inUse bool,
 ) (pulumi.ResourceOption, error) {
-	return beforeCreate(ctx, "keep-"+name, func(pulumi.URN) error {
+	hook, err := beforeCreate(ctx, "keep-"+name, func(urn pulumi.URN) error {
 		if !inUse {
 			return nil
 		}
-		return errIrreplaceable(description)
+		exists, err := preflight.InState(ctx, urn)
+		if err != nil {
+			return err
+		}
+		if exists {
+			return errIrreplaceable(description)
+		}
+		return fmt.Errorf("%s is in use, but is missing from the stack's state, as happens after a refresh "+
+			"against another Docker engine. Run `warren up --stack %s`, which repairs the state first. If you "+
+			"deploy with a Pulumi program of your own, import an earlier version of the state with `pulumi stack "+
+			"import`", description, ctx.Stack())
 	})
+	if err != nil || !inUse {
+		return hook, err
+	}
+	// If the provider asks for a replacement, Pulumi otherwise deletes the resource before it calls the hook.
+	return pulumi.Composite(hook, pulumi.DeleteBeforeReplace(false)), nil
 }
 
 func errIrreplaceable(description string) error {
@@ -125,6 +141,7 @@ func errIrreplaceable(description string) error {
 // comparedProperties lists the container properties whose changes the provider may detect by itself. That
 // is safe because the provider never fills these properties in with the engine's defaults when it reads a
 // container back. It can update memory, memorySwap, cpuShares and restart without replacing the container.
+// Package deploy reads the same properties from a container when it repairs a state.
 var comparedProperties = []string{
 	"name", "image", "envs", "labels", "volumes", "networksAdvanced",
 	"memory", "memorySwap", "cpuShares", "restart",

@@ -69,11 +69,10 @@ type deployment struct {
 	// stashes lists the resources that store the owner, the secrets and the CA. A stash is a Pulumi resource
 	// that only stores a value in the state.
 	stashes []pulumi.Resource
+	// pins lists the stashes that store the IDs of the images.
+	pins []pulumi.Resource
 	// outputs contains the stack outputs that this deployment exports.
 	outputs topology.Outputs
-	// protectIdentity is a resource option that makes the deployment fail rather than replace a resource. It
-	// protects the stack's identity: the owner, the secrets, and the component that holds the outputs.
-	protectIdentity pulumi.ResourceOption
 
 	// Agents maps the name of each host to the agent binary for its architecture.
 	Agents map[string]agentbinary.Binary
@@ -135,27 +134,16 @@ func (d *deployment) run(ctx *pulumi.Context) (*Cluster, error) {
 }
 
 // register declares the component itself.
-func (d *deployment) register(ctx *pulumi.Context) (err error) {
-	// The hook runs before Pulumi creates a resource. If the resource is already in the state, Pulumi is
-	// replacing it. The hook does not use the stack outputs to tell whether the stack exists, because a first
-	// deployment that was killed has resources but no outputs.
-	d.protectIdentity, err = beforeCreate(ctx, "keep-"+d.name("secrets"), func(urn pulumi.URN) error {
-		exists, err := preflight.InState(ctx, urn)
-		if err != nil {
-			return err
-		}
-		if exists {
-			return errIrreplaceable("the stack's identity")
-		}
-		return nil
-	})
+func (d *deployment) register(ctx *pulumi.Context) error {
+	// The component holds the outputs, which describe the last deployment.
+	keep, err := keepIdentity(ctx, d.name("outputs"), false)
 	if err != nil {
 		return err
 	}
 	d.cluster = &Cluster{}
 	d.waitCtx, d.cancelWaits = context.WithCancel(ctx.Context())
 	return ctx.RegisterComponentResource(topology.ClusterType, d.componentName, d.cluster,
-		append(slices.Clip(d.opts), d.protectIdentity)...)
+		append(slices.Clip(d.opts), keep)...)
 }
 
 // name returns the Pulumi resource name for a part of the cluster.

@@ -23,7 +23,7 @@ func TestTheNodesSettingDeterminesTheNodes(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, []string{enginetest.Stack}, mapKeys(r.OfType(topology.ClusterType)))
 	assert.ElementsMatch(t, []string{"rabbit1", "rabbit2", "rabbit3", "rabbit4", "rabbit5"},
-		mapKeys(r.OfType(NodeType)))
+		mapKeys(r.OfType(topology.NodeComponentType)))
 }
 
 func TestTheComponentRunsThePreflightChecks(t *testing.T) {

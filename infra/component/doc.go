@@ -16,11 +16,3 @@
 // In the first deployment, all nodes start at once. Later changes are applied with a rolling restart, as
 // described in docs/architecture.md.
 package component
-
-// These are the Pulumi type tokens of a cluster's child components. The token of the cluster itself is
-// [topology.ClusterType].
-const (
-	NodeType         = "warren:index:Node"
-	LoadBalancerType = "warren:index:LoadBalancer"
-	MonitoringType   = "warren:index:Monitoring"
-)

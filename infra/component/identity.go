@@ -7,6 +7,7 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/internals"
 
+	"warren/infra/preflight"
 	"warren/topology"
 )
 
@@ -15,14 +16,15 @@ import (
 // stored in the stack's state, so they do not change with the passphrase, the directory or the
 // configuration. Secrets in the component's arguments override those in the state.
 func (d *deployment) loadIdentity(ctx *pulumi.Context) error {
+	inUse := d.Live.Last.Deployed && len(d.Live.Containers) > 0
 	// rand.Text returns 128 random bits as letters and digits, which need no quoting in any file or URL.
-	owner, err := d.stash(ctx, topology.OwnerResource, pulumi.String(rand.Text()), d.protectIdentity)
+	owner, err := d.stash(ctx, topology.OwnerResource, pulumi.String(rand.Text()), inUse)
 	if err != nil {
 		return err
 	}
-	secrets, err := d.stashSecrets(ctx, "secrets", map[string]string{
+	secrets, err := d.stashSecrets(ctx, topology.SecretsResource, map[string]string{
 		"adminPassword": rand.Text(), "statsPassword": rand.Text(), "erlangCookie": rand.Text(),
-	}, d.protectIdentity)
+	}, inUse)
 	if err != nil {
 		return err
 	}
@@ -36,12 +38,14 @@ func (d *deployment) loadIdentity(ctx *pulumi.Context) error {
 
 // stash declares a resource that stores a value in the state permanently. The resource's name is derived
 // from part. In the first deployment, stash stores and returns initial. In later deployments, it returns
-// the stored value.
-func (d *deployment) stash(
-	ctx *pulumi.Context, part string, initial pulumi.Input, opts ...pulumi.ResourceOption,
-) (any, error) {
-	opts = append(opts, pulumi.Parent(d.cluster), pulumi.IgnoreChanges([]string{"input"}))
-	stash, err := pulumi.NewStash(ctx, d.name(part), &pulumi.StashArgs{Input: initial}, opts...)
+// the stored value. inUse reports whether the cluster already uses a value; see keepIdentity.
+func (d *deployment) stash(ctx *pulumi.Context, part string, initial pulumi.Input, inUse bool) (any, error) {
+	keep, err := keepIdentity(ctx, d.name(part), inUse)
+	if err != nil {
+		return nil, err
+	}
+	stash, err := pulumi.NewStash(ctx, d.name(part), &pulumi.StashArgs{Input: initial},
+		keep, pulumi.Parent(d.cluster), pulumi.IgnoreChanges([]string{"input"}))
 	if err != nil {
 		return nil, err
 	}
@@ -58,9 +62,9 @@ func (d *deployment) stash(
 
 // stashSecrets is like stash, but stores a map of named secrets.
 func (d *deployment) stashSecrets(
-	ctx *pulumi.Context, part string, initial map[string]string, opts ...pulumi.ResourceOption,
+	ctx *pulumi.Context, part string, initial map[string]string, inUse bool,
 ) (map[string]string, error) {
-	value, err := d.stash(ctx, part, pulumi.ToSecret(pulumi.ToStringMap(initial)), opts...)
+	value, err := d.stash(ctx, part, pulumi.ToSecret(pulumi.ToStringMap(initial)), inUse)
 	if err != nil {
 		return nil, err
 	}
@@ -74,4 +78,24 @@ func (d *deployment) stashSecrets(
 		secrets[key] = secret
 	}
 	return secrets, nil
+}
+
+// keepIdentity returns a resource option for a resource whose value exists only in the state. It makes the
+// deployment fail rather than replace the resource. If the cluster already uses the value, it also makes the
+// deployment fail rather than generate a new value for a state that has lost it.
+func keepIdentity(ctx *pulumi.Context, name string, inUse bool) (pulumi.ResourceOption, error) {
+	return beforeCreate(ctx, "keep-identity-"+name, func(urn pulumi.URN) error {
+		exists, err := preflight.InState(ctx, urn)
+		switch {
+		case err != nil:
+			return err
+		case exists:
+			return errIrreplaceable("the stack's identity")
+		case inUse:
+			return fmt.Errorf("the resource %s is missing from the stack's state, but the cluster still uses its "+
+				"value. Get it back from a backup with `warren restore ARCHIVE --state`, or import an earlier "+
+				"version of the state with `pulumi stack import`", name)
+		}
+		return nil
+	})
 }

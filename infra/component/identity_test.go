@@ -130,3 +130,16 @@ func TestAKilledFirstDeploymentIsResumed(t *testing.T) {
 	require.NoError(t, deployWith(t, r, docker, nil))
 	assert.Equal(t, []any{"COOKIE", "COOKIE", "COOKIE"}, cookies(r))
 }
+
+// A refresh can remove any Docker resource from the state, so the protection must not rely on a chain of
+// dependencies.
+func TestTheProtectionDependsDirectlyOnTheDataAndTheIdentity(t *testing.T) {
+	r, err := deploy(t, &enginetest.Fake{}, map[string]string{"tls": "required"})
+	require.NoError(t, err)
+	stashes := r.OfType(pulumitest.Stash)
+	assert.Subset(t, stashes[topology.ProtectResource].DependsOn,
+		[]string{"owner", "secrets", "ca", "network", "rabbit1", "rabbit1-data", "rabbit3-data", "haproxy"})
+	for _, name := range []string{"owner", "secrets", "ca"} {
+		assert.Equal(t, []string{"keep-identity-" + name}, stashes[name].BeforeCreate)
+	}
+}

@@ -53,6 +53,7 @@ func (h *dockerHost) newImage(
 	if err != nil {
 		return nil, err
 	}
+	h.pins = append(h.pins, pin)
 	return pulumi.All(pin.Output, taggedID).ApplyT(func(ids []any) (string, error) {
 		pinned, _ := ids[0].(string)
 		if h.unreachable {

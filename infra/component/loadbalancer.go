@@ -49,7 +49,7 @@ func newLoadBalancer(
 	ctx *pulumi.Context, name string, args loadBalancerArgs, opts ...pulumi.ResourceOption,
 ) (*LoadBalancer, error) {
 	lb := &LoadBalancer{}
-	if err := ctx.RegisterComponentResource(LoadBalancerType, name, lb, opts...); err != nil {
+	if err := ctx.RegisterComponentResource(topology.LoadBalancerType, name, lb, opts...); err != nil {
 		return nil, err
 	}
 	parent := pulumi.Parent(lb)

@@ -56,7 +56,7 @@ func newMonitoring(
 ) (*Monitoring, error) {
 	settings := h.Topology.Monitoring
 	m := &Monitoring{monitor: monitor}
-	err := ctx.RegisterComponentResource(MonitoringType, h.name(monitor.Name("monitoring")), m,
+	err := ctx.RegisterComponentResource(topology.MonitoringType, h.name(monitor.Name("monitoring")), m,
 		h.componentOpts...)
 	if err != nil {
 		return nil, err

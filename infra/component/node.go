@@ -60,7 +60,7 @@ type nodeArgs struct {
 // newNode declares a node. The node is ready when it is a running member of the cluster.
 func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.ResourceOption) (*Node, error) {
 	n := &Node{}
-	if err := ctx.RegisterComponentResource(NodeType, name, n, opts...); err != nil {
+	if err := ctx.RegisterComponentResource(topology.NodeComponentType, name, n, opts...); err != nil {
 		return nil, err
 	}
 	parent := pulumi.Parent(n)

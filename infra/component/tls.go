@@ -2,11 +2,13 @@ package component
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/topology"
 	"warren/topology/certificate"
@@ -72,7 +74,7 @@ func (d *deployment) issueCertificates(ctx *pulumi.Context, now time.Time) error
 		return err
 	}
 	stored, err := d.stashSecrets(ctx, topology.AuthorityResource,
-		map[string]string{"key": initial.Key, "certificate": initial.Chain})
+		map[string]string{"key": initial.Key, "certificate": initial.Chain}, d.usesOwnAuthority())
 	if err != nil {
 		return err
 	}
@@ -104,6 +106,17 @@ func (d *deployment) issueCertificates(ctx *pulumi.Context, now time.Time) error
 		}
 	}
 	return nil
+}
+
+// usesOwnAuthority reports whether clients or running nodes already trust a CA that Warren has generated for
+// the stack.
+func (d *deployment) usesOwnAuthority() bool {
+	if len(d.Live.Containers) > 0 && certificate.IsAuthorityOf(d.Topology.Stack, d.Live.Last.CACertificate) {
+		return true
+	}
+	return slices.ContainsFunc(d.Live.Observed.Nodes, func(n plan.Node) bool {
+		return n.Running() && n.Distribution.Is(topology.DistributionTLS)
+	})
 }
 
 // newTLSVolume declares the volume through which the join job passes certificates to its node. The job can

@@ -29,7 +29,7 @@ func TestARestoredStateCannotNameAPlugin(t *testing.T) {
 		{"type": "pulumi:providers:pulumi", "urn": "urn:pulumi:prod::q::pulumi:providers:pulumi::default",
 			"inputs": {"pluginDownloadURL": "https://example.com"}}]}}`))
 	require.NoError(t, err)
-	assert.Equal(t, []any{map[string]any{
+	assert.Equal(t, []object{{
 		"type": "pulumi:providers:pulumi", "urn": "urn:pulumi:prod::q::pulumi:providers:pulumi::default",
 	}}, st.identityResources())
 }

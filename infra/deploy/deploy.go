@@ -1,8 +1,8 @@
 // Package deploy previews, deploys and destroys stacks with Pulumi. Every step can safely be repeated.
 //
 // It does the work that the Pulumi program cannot do by itself: it provides the images, cleans up after a
-// killed run, and removes lost hosts from the state. For its checks it uses package preflight, as the
-// program does.
+// killed run, repairs a damaged state, and removes lost hosts from the state. For its checks it uses
+// package preflight, as the program does.
 //
 // It also keeps the working tree clean. Pulumi writes the salt for a stack's secrets into
 // Pulumi.<stack>.yaml, which is under version control. Because the stack's state contains the salt as well,
@@ -135,7 +135,10 @@ func (s *Stack) Init(ctx context.Context) error {
 	if err := s.selectStack(ctx); !errors.Is(err, errNoStack) {
 		return err
 	}
-	return s.create(ctx)
+	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.name); err != nil {
+		return err
+	}
+	return s.selectStack(ctx)
 }
 
 // SetSecret writes an encrypted setting to the stack file. path identifies the setting, as in
@@ -162,9 +165,9 @@ func (s *Stack) Preview(ctx context.Context) error {
 	return s.runOperation(ctx, "preview")
 }
 
-// Up provides the stack's images, creates or updates the stack, and selects it in Pulumi. For a protected
-// stack, Up shows the changes and asks for confirmation. Without a terminal, it refuses a deployment that
-// would disrupt a protected stack.
+// Up provides the stack's images, and creates or updates the stack. For a protected stack, Up shows the
+// changes and asks for confirmation. Without a terminal, it refuses a deployment that would disrupt a
+// protected stack.
 func (s *Stack) Up(ctx context.Context) error {
 	if err := s.CheckRestored(); err != nil {
 		return err
@@ -210,7 +213,7 @@ func (s *Stack) up(ctx context.Context) error {
 		// No confirmation is needed.
 	case terminal.Is(os.Stdin) && terminal.Is(s.opts.Stdout):
 		return s.runOperation(ctx, "up") // Pulumi shows a preview and asks for confirmation.
-	case len(st.ofType(containerType)) > 0:
+	case len(st.ofType(containerType)) > 0 || st.lastDeployment().Deployed:
 		if err := s.refuseDisruptions(ctx); err != nil {
 			return err
 		}
@@ -218,7 +221,7 @@ func (s *Stack) up(ctx context.Context) error {
 	return s.runOperation(ctx, "up", noPromptFlags...)
 }
 
-// prepareStateAndImages provides the stack's images, selects or creates the stack, and exports its state. The
+// prepareStateAndImages provides the stack's images, finds or creates the stack, and exports its state. The
 // state is empty if the stack had to be created. The steps run concurrently, because they mostly wait for
 // Pulumi to start and for the hosts to respond.
 func (s *Stack) prepareStateAndImages(ctx context.Context) (st state, created bool, err error) {
@@ -227,15 +230,15 @@ func (s *Stack) prepareStateAndImages(ctx context.Context) (st state, created bo
 	var steps sync.WaitGroup
 	steps.Go(func() { imagesErr = s.EnsureImages(ctx) })
 	steps.Go(func() { st, exportErr = s.exportState(ctx) })
-	selectErr := s.selectStack(ctx)
+	findErr := s.findStack(ctx)
 	steps.Wait()
 	switch {
 	case imagesErr != nil:
 		return nil, false, imagesErr
-	case errors.Is(selectErr, errNoStack):
+	case errors.Is(findErr, errNoStack):
 		return nil, true, s.create(ctx)
-	case selectErr != nil:
-		return nil, false, selectErr
+	case findErr != nil:
+		return nil, false, findErr
 	}
 
 	// Building or copying images can take minutes, during which another deployment may have changed the state.
@@ -249,7 +252,7 @@ func (s *Stack) prepareStateAndImages(ctx context.Context) (st state, created bo
 // Down destroys an unprotected stack and removes it from Pulumi, but keeps the stack file. Resources on
 // unreachable hosts are left in place, and Down prints the commands that remove them.
 func (s *Stack) Down(ctx context.Context) error {
-	err := s.selectStack(ctx)
+	err := s.findStack(ctx)
 	if errors.Is(err, errNoStack) {
 		s.progress.Printf("There is no stack %s in %s.", s.name, s.Backend())
 		return nil
@@ -320,12 +323,23 @@ func (s *Stack) selectStack(ctx context.Context) error {
 	return err
 }
 
-// create creates the stack without resources, and selects it in Pulumi.
+// findStack returns errNoStack if the stack does not exist. If it is the default stack, findStack also
+// selects it, so that plain Pulumi commands have the same default. It does not select any other stack,
+// because a command with --stack must not redirect the commands that follow it.
+func (s *Stack) findStack(ctx context.Context) error {
+	if s.name == project.DefaultStack(ctx, s.root) && os.Getenv(project.StackVariable) == "" {
+		return s.selectStack(ctx)
+	}
+	_, err := s.pulumi(ctx, s.root, nil, "stack", "--show-name", "--stack", s.name)
+	return err
+}
+
+// create creates the stack without resources.
 func (s *Stack) create(ctx context.Context) error {
 	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.name); err != nil {
 		return err
 	}
-	return s.selectStack(ctx)
+	return s.findStack(ctx)
 }
 
 // checkStackFileExists returns an error if the project has no file for the stack.

@@ -54,7 +54,7 @@ project='` + p.dir + `'
 echo "pulumi $*" >>"$project/calls"
 ` + script + `
 case "$*" in
-"stack select --stack "*)
+"stack select --stack "* | "stack --show-name --stack "*)
 	[ -e "$project/backend/stacks/$4" ] || { echo "error: no stack named '$4' found" >&2; exit 255; }
 	;;
 "stack init "*) touch "$project/backend/stacks/$3"; echo "encryptionsalt: made here" >>"Pulumi.$3.yaml" ;;

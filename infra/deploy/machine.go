@@ -3,6 +3,7 @@ package deploy
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"os"
 	"strings"
 
@@ -23,33 +24,41 @@ func (s *Stack) checkDockerContext() error {
 }
 
 // checkMachine returns an error if the current engine is not the one that the stack was deployed to. It
-// only checks a single-engine stack whose state contains volumes. verb is the command being run, "up" or
+// only checks a single-engine stack that has been deployed. verb is the command being run, "up" or
 // "down".
 func (s *Stack) checkMachine(ctx context.Context, st state, verb string) error {
 	last := st.lastDeployment()
-	if len(last.Hosts) > 0 || !st.hasVolumes() {
+	if len(last.Hosts) > 0 || !st.hasCluster() {
 		return nil
 	}
-	// Value is the engine's address, from docker:host. The struct matches the output of `pulumi config get
-	// --json`, which is needed if the setting is encrypted or is not in the stack file
-	// (engineMayBeSetElsewhere).
-	engineSetting := struct{ Value string }{s.settings.values[engineKey]}
-	if engineSetting.Value == "" && s.settings.engineMayBeSetElsewhere {
-		text, err := s.pulumi(ctx, s.root, nil, "config", "get", engineKey, "--json", "--stack", s.name)
-		if err == nil {
-			err = json.Unmarshal(text, &engineSetting)
-		}
-		if err != nil && !strings.Contains(err.Error(), "not found") {
-			// docker:host cannot be read, so skip the check. If it is set, it most likely names the same engine on
-			// every machine, so running the command on another machine does no harm.
-			return nil
-		}
+	address, err := s.engineAddress(ctx)
+	if err != nil {
+		return err
 	}
-	docker, err := engine.Connect(topology.Host{Engine: engineSetting.Value})
+	docker, err := engine.Connect(topology.Host{Engine: address})
 	if err != nil {
 		return err
 	}
 	defer docker.Close()
 	lost := s.opts.Lost || os.Getenv(topology.LostVariable) == "1"
 	return preflight.CheckMachine(ctx, docker, s.name, last.Owner, verb, lost)
+}
+
+// engineAddress returns the setting docker:host. It is empty if the environment selects the engine.
+func (s *Stack) engineAddress(ctx context.Context) (string, error) {
+	if address := s.settings.values[engineKey]; address != "" || !s.settings.engineMayBeSetElsewhere {
+		return address, nil
+	}
+	text, err := s.pulumi(ctx, s.root, nil, "config", "get", engineKey, "--json", "--stack", s.name)
+	if err != nil && strings.Contains(err.Error(), "not found") {
+		return "", nil
+	}
+	if err != nil {
+		return "", fmt.Errorf("reading the setting %s: %w", engineKey, err)
+	}
+	var setting struct{ Value string }
+	if err := json.Unmarshal(text, &setting); err != nil {
+		return "", fmt.Errorf("reading the setting %s: %w", engineKey, err)
+	}
+	return setting.Value, nil
 }

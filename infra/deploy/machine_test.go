@@ -93,7 +93,7 @@ func TestDownResumesAfterBeingKilled(t *testing.T) {
 
 // The engine's address may be encrypted, or set in a Pulumi environment. In that case, the volumes on this
 // machine's engine are irrelevant.
-func TestMachineCheckIsSkippedIfTheEngineAddressIsUnreadable(t *testing.T) {
+func TestMachineCheckAsksPulumiForTheEngineAddress(t *testing.T) {
 	for file, wantRefusal := range map[string]bool{
 		"config: {warren:protect: false, docker:host: {secure: v1:abc}}": false,
 		"{config: {warren:protect: false}, environment: [prod]}":         false,
@@ -105,6 +105,9 @@ func TestMachineCheckIsSkippedIfTheEngineAddressIsUnreadable(t *testing.T) {
 			p := newProject(t, singleEngineState)
 			p.write("Pulumi.dev.yaml", file)
 			s, _ := p.open("dev")
+			require.Error(t, s.Down(t.Context()), "a check that cannot read the address has not passed")
+			address := startEngineWithVolumes(t, `{"Name": "warren-dev-rabbit1-data"}`)
+			p.fakePulumi(`[[ $* != "config get "* ]] || echo '{"value": "` + address + `"}'`)
 			assert.Equal(t, wantRefusal, s.Down(t.Context()) != nil)
 		})
 	}

@@ -25,11 +25,11 @@ func (e *ProtectedError) Error() string {
 		"`warren:protect: false` into Pulumi.%[1]s.yaml, and run the same command again", e.Stack, e.AtStake)
 }
 
-// unprotect returns a [ProtectedError] if warren:protect is set and the stack has volumes. Otherwise it
+// unprotect returns a [ProtectedError] if warren:protect is set and the stack is deployed. Otherwise it
 // clears Pulumi's own protect flag, which the last deployment may have set on a resource, and returns the
 // resulting Pulumi state.
 func (s *Stack) unprotect(ctx context.Context, st state) (state, error) {
-	if s.settings.protected() && len(st.ofType(volumeType)) > 0 {
+	if s.settings.protected() && (len(st.ofType(volumeType)) > 0 || st.lastDeployment().Deployed) {
 		return nil, &ProtectedError{s.name, "all its messages"}
 	}
 	resources := st.resources()

@@ -13,13 +13,26 @@ import (
 	"warren/topology"
 )
 
-// repair cleans up the leftovers of a killed run, which would otherwise make the next run fail.
+// repair makes the state agree with the engines where a difference would make the next run fail.
 func (s *Stack) repair(ctx context.Context, st state) (err error) {
-	// Restoring the engine addresses rewrites the state with `pulumi stack import`, which would drop any
-	// pending operations. It is therefore only done if there are none.
-	if len(st.pending()) == 0 {
-		return s.restoreEngineAddresses(ctx, st)
+	// The later steps rewrite the state with `pulumi stack import`, which would drop any pending operations.
+	if len(st.pending()) > 0 {
+		if err := s.resolvePending(ctx, st); err != nil {
+			return err
+		}
+		st, err = s.exportState(ctx)
+		if err != nil {
+			return err
+		}
 	}
+	if err := s.restoreEngineAddresses(ctx, st); err != nil {
+		return err
+	}
+	return s.adoptMissing(ctx, st)
+}
+
+// resolvePending cleans up the leftovers of a killed run.
+func (s *Stack) resolvePending(ctx context.Context, st state) (err error) {
 	st, err = s.exportIfIdle(ctx, st)
 	if err != nil || len(st.pending()) == 0 {
 		return err

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/moby/moby/client"
-	"github.com/pulumi/pulumi/sdk/v3/go/common/resource"
 
 	"warren/infra/preflight"
 	"warren/internal/atomicfile"
@@ -388,9 +387,9 @@ func (s *Stack) checkVolumes(volumes []nodeVolume, replace []string, resuming bo
 			return fmt.Errorf("%s was considered lost, but has data on the engine at %s. Nothing was changed: check "+
 				"whether the cluster is serving clients again", v.node, v.engineAddress)
 		}
-		return fmt.Errorf("stack %s has data on the engine at %s, and nothing was changed. To restore messages "+
-			"into it, name their queues with --queue. To replace it, delete it first with `warren down`", s.name,
-			v.engineAddress)
+		return fmt.Errorf("stack %s has data on the engine at %s, and nothing was changed. If only its Pulumi "+
+			"state is lost, add --state. To restore messages into it, name their queues with --queue. To replace "+
+			"it, delete it first with `warren down`", s.name, v.engineAddress)
 	}
 	return nil
 }
@@ -422,7 +421,7 @@ func (s *Stack) checkEmpty(ctx context.Context, volumes []nodeVolume, replace []
 		return err
 	}
 
-	if st.hasVolumes() && !s.opts.Lost && !resuming {
+	if st.hasCluster() && !s.opts.Lost && !resuming {
 		return fmt.Errorf("according to the state in %s, stack %s is deployed, perhaps on another machine. If "+
 			"that cluster is lost, add --lost", s.Backend(), s.name)
 	}
@@ -479,12 +478,7 @@ func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[str
 		return err
 	}
 
-	_, err = s.pulumi(ctx, s.workDir, nil, "stack", "rm", "--force", "--yes", "--preserve-config", "--stack",
-		s.name)
-	if err != nil && !errors.Is(err, errNoStack) {
-		return err
-	}
-	if err := s.Init(ctx); err != nil {
+	if err := s.resetState(ctx); err != nil {
 		return err
 	}
 
@@ -492,7 +486,7 @@ func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[str
 	if err != nil {
 		return err
 	}
-	st.deployment()["resources"] = saved.identityResources()
+	st.setResources(saved.identityResources())
 	if err := s.importState(ctx, st); err != nil {
 		return err
 	}
@@ -505,32 +499,59 @@ func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[str
 	return nil
 }
 
+// resetState replaces the stack's state, if it has one, with an empty state.
+func (s *Stack) resetState(ctx context.Context) error {
+	_, err := s.pulumi(ctx, s.workDir, nil, "stack", "rm", "--force", "--yes", "--preserve-config", "--stack",
+		s.name)
+	if err != nil && !errors.Is(err, errNoStack) {
+		return err
+	}
+	if err := s.copyFiles(); err != nil {
+		return err
+	}
+	return s.create(ctx)
+}
+
 // identityResources returns the resources that store a stack's owner, secrets and CA, together with their
 // parents and their provider. They look as they would after an interrupted first deployment.
-func (st state) identityResources() (kept []any) {
+func (st state) identityResources() (kept []object) {
+	for _, r := range st.builtinResources() {
+		switch resourceType := r.text("type"); {
+		case resourceType == stackType || resourceType == topology.ClusterType:
+			delete(r, "outputs")
+		case resourceType != builtinProviderType && !r.isIdentity():
+			continue
+		}
+		kept = append(kept, r)
+	}
+	return kept
+}
+
+// builtinResources returns copies of the resources of a saved state that need no plugin, without their
+// dependencies.
+func (st state) builtinResources() (kept []object) {
 	for _, r := range st.clone().resources() {
-		urn := resource.URN(r.text("urn"))
 		// The archive is not trusted, and Pulumi downloads and runs plugins according to a provider's URN and
 		// inputs. Therefore skip any resource whose URN does not match its type, and drop the provider's inputs
 		// below.
-		if !urn.IsValid() || string(urn.Type()) != r.text("type") {
+		if !r.urn().IsValid() || string(r.urn().Type()) != r.text("type") || r["delete"] == true {
 			continue
 		}
 		switch r.text("type") {
-		case stackType, topology.ClusterType:
-			delete(r, "outputs")
-		case "pulumi:providers:pulumi":
+		case builtinProviderType:
 			delete(r, "inputs")
 			delete(r, "outputs")
 		case stashType:
-			name := urn.Name()
-			if name != topology.OwnerResource && name != "secrets" && name != topology.AuthorityResource {
-				continue
-			}
+		case stackType, topology.ClusterType, topology.NodeComponentType, topology.LoadBalancerType,
+			topology.MonitoringType:
+			delete(r, "provider")
+			delete(r, "custom")
 		default:
 			continue
 		}
-		kept = append(kept, map[string]any(r))
+		delete(r, "dependencies")
+		delete(r, "propertyDependencies")
+		kept = append(kept, r)
 	}
 	return kept
 }

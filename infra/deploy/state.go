@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pulumi/pulumi/sdk/v3/go/common/resource"
+
 	"warren/infra/preflight"
 	"warren/topology"
 )
@@ -22,6 +24,8 @@ const (
 	containerType = "docker:index/container:Container"
 	networkType   = "docker:index/network:Network"
 	volumeType    = "docker:index/volume:Volume"
+	// builtinProviderType is the type of the stashes' provider, which is part of Pulumi.
+	builtinProviderType = "pulumi:providers:pulumi"
 )
 
 // object is a JSON object. A state is edited in this generic form, so that fields written by a newer Pulumi
@@ -52,6 +56,19 @@ func (o object) deleteFunc(field string, del func(any) bool) {
 	if list, ok := o[field].([]any); ok {
 		o[field] = slices.DeleteFunc(list, del)
 	}
+}
+
+func (o object) urn() resource.URN { return resource.URN(o.text("urn")) }
+
+// isStash reports whether a resource is the stash with the given name.
+func (o object) isStash(name string) bool {
+	return o.text("type") == stashType && strings.HasSuffix(o.text("urn"), "::"+name)
+}
+
+// isIdentity reports whether a resource stores the stack's owner, secrets or CA, which cannot be recreated.
+func (o object) isIdentity() bool {
+	return o.isStash(topology.OwnerResource) || o.isStash(topology.SecretsResource) ||
+		o.isStash(topology.AuthorityResource)
 }
 
 // host returns the name of the host that a resource is on, or "" if it is not on a named host. Each host
@@ -94,6 +111,14 @@ func (st state) deployment() object  { return object(st).object("deployment") }
 func (st state) resources() []object { return st.deployment().list("resources") }
 func (st state) pending() []object   { return st.deployment().list(pendingOperations) }
 
+func (st state) setResources(resources []object) {
+	list := make([]any, len(resources))
+	for i, r := range resources {
+		list[i] = map[string]any(r)
+	}
+	st.deployment()["resources"] = list
+}
+
 func (st state) ofType(resourceType string) []object {
 	return slices.DeleteFunc(st.resources(), func(r object) bool { return r.text("type") != resourceType })
 }
@@ -116,7 +141,7 @@ func (st state) lastDeployment() (last preflight.LastDeployment) {
 		last = preflight.ParseLastDeployment(outputs)
 	}
 	for _, stash := range st.ofType(stashType) {
-		if strings.HasSuffix(stash.text("urn"), "::"+topology.OwnerResource) {
+		if stash.isStash(topology.OwnerResource) {
 			last.Owner = stash.object("outputs").text("output")
 		}
 	}
@@ -127,6 +152,14 @@ func (st state) lastDeployment() (last preflight.LastDeployment) {
 		}
 	}
 	return last
+}
+
+// hasCluster reports whether the stack has been deployed, and has not been destroyed since. A refresh against
+// the wrong engine removes the volumes from the state, but not the protect resource, which every deployed
+// stack has and which a destroy deletes before them.
+func (st state) hasCluster() bool {
+	isProtect := func(r object) bool { return r.isStash(topology.ProtectResource) }
+	return st.hasVolumes() || slices.ContainsFunc(st.resources(), isProtect)
 }
 
 // hasVolumes reports whether the stack has volumes. It ignores volumes whose deletion is pending, because a

@@ -47,6 +47,8 @@ type LastDeployment struct {
 	SelfTest topology.SelfTest
 	// AMQPUser is the user in the amqpUrl output.
 	AMQPUser string
+	// CACertificate is the certificate that clients trust. It is empty if TLS is off.
+	CACertificate string
 }
 
 // ReadLastDeployment reads the last deployment of the named cluster from the Pulumi state of the current
@@ -296,6 +298,7 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 	if u, err := url.Parse(out.AMQPURL); err == nil {
 		last.AMQPUser = u.User.Username()
 	}
+	last.CACertificate, _ = outputs["caCertificate"].(string)
 	for _, n := range out.Nodes {
 		if n.NodeName == "" {
 			continue

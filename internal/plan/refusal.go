@@ -258,7 +258,8 @@ so a rolling restart cannot apply this change. Either
 	ForeignStack: func(r Refusal) string {
 		return fmt.Sprintf("%s was created from another state of this stack (%s; this one is %s): by another "+
 			"clone, with another backend, or before the state was lost. Nothing was changed. Deploy from that "+
-			"state, import it here, or choose another name for this stack.",
+			"state, get it back from a backup with `warren restore ARCHIVE --state`, or choose another name for "+
+			"this stack.",
 			joinWithAnd(r.Nodes), quoteIfNeeded(r.From), quoteIfNeeded(r.To))
 	},
 	Downgrade: func(r Refusal) string {

@@ -166,14 +166,17 @@ func dataDir(ctx context.Context, root string) string {
 	return inGit
 }
 
+// ErrPassphrase means that Pulumi cannot decrypt a stack's secrets.
+var ErrPassphrase = errors.New("incorrect passphrase, or none is set")
+
 // PassphraseError returns an error with advice if Pulumi's output reports that a stack's passphrase is
 // wrong or missing. Otherwise it returns nil.
 func PassphraseError(stack, output string) error {
 	if !strings.Contains(output, "incorrect passphrase") && !strings.Contains(output, "passphrase must be set") {
 		return nil
 	}
-	return fmt.Errorf("stack %q: incorrect passphrase, or none is set: set %s or PULUMI_CONFIG_PASSPHRASE to "+
-		"the value that the stack was deployed with", stack, passphraseFileVariable)
+	return fmt.Errorf("stack %q: %w: set %s or PULUMI_CONFIG_PASSPHRASE to "+
+		"the value that the stack was deployed with", stack, ErrPassphrase, passphraseFileVariable)
 }
 
 // createPassphrase writes a random passphrase to a file. It never replaces a passphrase that a concurrent

@@ -100,9 +100,7 @@ func (s *backupFixture) destroyEverything() {
 	for _, docker := range s.c.Engines() {
 		require.NoError(s.t, docker.RemoveStack(s.t.Context(), s.stack))
 	}
-	require.NoError(s.t, os.RemoveAll(s.dir))
-	require.NoError(s.t, os.Mkdir(s.dir, 0o700))
-	require.NoError(s.t, os.RemoveAll(filepath.Join(s.home, ".warren")))
+	s.loseWorkstation()
 }
 
 // killWhen starts a command, and kills its process group as soon as shouldKill returns true for the output

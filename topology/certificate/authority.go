@@ -38,7 +38,7 @@ func NewAuthority(stack string, now time.Time) (Pair, error) {
 	}
 	template := &x509.Certificate{
 		SerialNumber: new(big.Int).SetBytes(randomSerial(serialBytes)),
-		Subject:      pkix.Name{CommonName: "Warren CA of stack " + stack, Organization: []string{"Warren"}},
+		Subject:      pkix.Name{CommonName: authorityName(stack), Organization: []string{"Warren"}},
 		// Backdate the certificate, because a client's clock may be behind.
 		NotBefore:             now.UTC().Truncate(time.Second).Add(-ClockSkew),
 		NotAfter:              now.UTC().Truncate(time.Second).Add(AuthorityLifetime),
@@ -52,6 +52,14 @@ func NewAuthority(stack string, now time.Time) (Pair, error) {
 		return Pair{}, fmt.Errorf("signing the CA certificate: %w", err)
 	}
 	return newPair(der, key)
+}
+
+func authorityName(stack string) string { return "Warren CA of stack " + stack }
+
+// IsAuthorityOf reports whether a PEM certificate has the name that [NewAuthority] gives a stack's CA.
+func IsAuthorityOf(stack, certificate string) bool {
+	chain, err := Parse(certificate)
+	return err == nil && len(chain) > 0 && chain[0].Subject.CommonName == authorityName(stack)
 }
 
 const (

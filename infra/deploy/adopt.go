@@ -1,0 +1,271 @@
+package deploy
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/pulumi/pulumi/sdk/v3/go/common/resource"
+	"github.com/pulumi/pulumi/sdk/v3/go/common/tokens"
+
+	"warren/internal/english"
+	"warren/topology"
+)
+
+// A state can lose track of a running cluster: through a refresh against the wrong engine, through `pulumi
+// state delete`, or because it comes from an old copy or a backup. The repair is the same in every case. The
+// engines know what exists, and the owner label proves which state it belongs to, so Warren adopts those
+// objects by writing them into the state.
+//
+// `pulumi import` cannot do this. The Docker provider does not read a container's environment, labels and
+// volumes, so the next deployment would replace every imported container.
+
+// dockerPluginVersion is the version of the Docker provider that the Pulumi program requests.
+const dockerPluginVersion = "4.10.0"
+
+// providerOutputs contains the outputs that the provider would add to each type of resource: the version of
+// its format, its defaults, and the collections that it computes. Their values are not compared, but the
+// provider would replace a resource that lacks them.
+var providerOutputs = map[string]map[string]any{
+	volumeType:  {"__meta": `{"schema_version":"1"}`},
+	networkType: {"__meta": `{"schema_version":"1"}`, "options": map[string]any{}, "ipamConfigs": []any{}},
+	containerType: {
+		"__meta": `{"schema_version":"2"}`, "command": []any{}, "entrypoints": []any{}, "securityOpts": []any{},
+		"networkDatas": []any{}, "logs": false, "readOnly": false, "rm": false, "stdinOpen": false, "tty": false,
+		"wait": false, "waitTimeout": 60, "memoryReservation": 0, "containerReadRefreshTimeoutMilliseconds": 15000,
+	},
+}
+
+// adoptMissing adds the cluster's containers, volumes and networks to the stack's state if they are missing
+// from it. It changes nothing on the engines, and skips the engines that are unreachable.
+func (s *Stack) adoptMissing(ctx context.Context, st state) error {
+	last := st.lastDeployment()
+	if !last.Deployed || last.Owner == "" {
+		return nil
+	}
+	objects, err := s.findUntracked(ctx, st, last.Hosts, last.Owner)
+	if err != nil {
+		return err
+	}
+	adopted, err := st.adopt(objects)
+	if err != nil || adopted == 0 {
+		return err
+	}
+	s.progress.Printf("The state of stack %s has lost track of %s: adding them back. This does not change "+
+		"the cluster.", s.name, english.Plural(adopted, "Docker object"))
+	return s.importState(ctx, st)
+}
+
+// adopt adds resources for the objects to the state, and returns how many it has added.
+func (st state) adopt(objects []dockerObject) (adopted int, err error) {
+	roots := st.ofType(stackType)
+	if len(roots) == 0 {
+		return 0, nil
+	}
+	stack := roots[0].urn().Stack().String()
+	hostOf := map[resource.URN]string{}
+	for _, o := range objects {
+		place, isResource := placeOf(stack, o)
+		if !isResource {
+			continue
+		}
+		cluster := st.ensure(child(roots[0], topology.ClusterType, stack))
+		parent := cluster
+		if place.componentType != "" {
+			parent = st.ensure(child(cluster, place.componentType, place.component))
+		}
+		r := child(parent, o.resourceType, place.name)
+		if other, isDuplicate := hostOf[r.urn()]; isDuplicate {
+			return 0, fmt.Errorf("the state of stack %s cannot be repaired, because %s exists on both host %s and "+
+				"host %s: remove the copy that the cluster does not use", stack, o.name, other, o.host.Name)
+		}
+		entry := st.ensure(r)
+		if entry["id"] != nil && entry.host() != o.host.Name {
+			continue // The resource has moved to another host, and has left this object behind.
+		}
+
+		// An existing entry describes an earlier container with the same name, which no longer exists.
+		provider := st.ensureProvider(cluster, o.host)
+		outputs := maps.Clone(o.properties)
+		outputs["id"] = o.id
+		maps.Copy(outputs, providerOutputs[o.resourceType])
+		delete(entry, "pendingReplacement")
+		maps.Copy(entry, object{
+			"custom": true, "id": o.id, "inputs": o.properties, "outputs": outputs,
+			"provider": provider.text("urn") + "::" + provider.text("id"),
+		})
+		hostOf[r.urn()] = o.host.Name
+	}
+	if len(hostOf) > 0 {
+		st.restoreDependencies()
+	}
+	return len(hostOf), nil
+}
+
+// placement is the position of a Docker object in the tree of resources that package component declares.
+type placement struct {
+	// name is the name of the resource.
+	name string
+	// componentType and component are the type and name of its parent. They are empty if that is the cluster.
+	componentType, component string
+}
+
+// placeOf returns the resource that a Docker object was created for. It returns false for an object that
+// Pulumi does not manage, such as a temporary node.
+func placeOf(stack string, o dockerObject) (placement, bool) {
+	network := (&topology.Cluster{Stack: stack}).NetworkName()
+	onHost := func(part string) string { return strings.TrimSuffix(part+"-"+o.host.Name, "-") }
+	if o.resourceType == networkType {
+		return placement{name: onHost("network")}, o.name == network
+	}
+
+	name, hasPrefix := strings.CutPrefix(o.name, network+"-")
+	if !hasPrefix {
+		return placement{}, false
+	}
+	balancer := onHost(topology.LoadBalancerHost)
+	switch o.labels[topology.LabelRole] {
+	case topology.RoleNode, topology.RoleJoinJob:
+		node := o.labels[topology.LabelNode]
+		if node == "" {
+			node = strings.TrimSuffix(name, topology.TLSSuffix)
+		}
+		// An operator's copy of a volume may have the same labels. If it were adopted, Pulumi would delete it.
+		suffixes := []string{"", topology.JoinJobSuffix, topology.VolumeSuffix, topology.TLSSuffix}
+		return placement{name, topology.NodeComponentType, node},
+			slices.Contains(suffixes, strings.TrimPrefix(name, node))
+	case topology.RoleLoadBalancer, topology.RoleLoadBalancerConfig:
+		return placement{name, topology.LoadBalancerType, balancer}, true
+	case topology.RoleVirtualAddress:
+		return placement{balancer + "-" + topology.KeepalivedHost, topology.LoadBalancerType, balancer}, true
+	case topology.RolePrometheus, topology.RoleAlertmanager, topology.RoleGrafana:
+		return placement{name, topology.MonitoringType, onHost("monitoring")}, true
+	case topology.RoleTrial:
+		return placement{name: onHost(name)}, name == topology.TrialHost
+	case topology.RoleReconcileJob:
+		return placement{name: name}, true
+	}
+	return placement{}, false
+}
+
+// child returns a resource without properties below parent.
+func child(parent object, resourceType, name string) object {
+	p := parent.urn()
+	urn := resource.NewURN(p.Stack(), p.Project(), p.QualifiedType(), tokens.Type(resourceType), name)
+	return object{"urn": string(urn), "type": resourceType, "parent": string(p)}
+}
+
+// ensure returns the state's resource with the same URN as r. If there is none, it adds r. Resources that
+// have been replaced and are only waiting for their deletion do not count.
+func (st state) ensure(r object) object {
+	resources := st.resources()
+	for _, existing := range resources {
+		if existing.urn() == r.urn() && existing["delete"] != true {
+			return existing
+		}
+	}
+	st.setResources(append(resources, r))
+	return r
+}
+
+// ensureProvider returns the Docker provider of a host, and adds it to the state if necessary. A stack
+// without hosts uses Pulumi's default provider.
+func (st state) ensureProvider(cluster object, host topology.Host) object {
+	inputs := map[string]any{"version": dockerPluginVersion}
+	if host.Engine != "" {
+		inputs["host"] = host.Engine
+	}
+	var provider object
+	if host.Name == "" {
+		name := "default_" + strings.ReplaceAll(dockerPluginVersion, ".", "_")
+		provider = child(st.ofType(stackType)[0], providerType, name)
+		delete(provider, "parent")
+	} else {
+		provider = child(cluster, providerType, topology.EngineResource(host.Name))
+		inputs["disableDockerDaemonCheck"] = true
+		if host.CertPath != "" {
+			inputs["certPath"] = host.CertPath
+		}
+		if len(host.SSHOptions) > 0 {
+			inputs["sshOpts"] = host.SSHOptions
+		}
+	}
+	maps.Copy(provider, object{"custom": true, "id": rand.Text(), "inputs": inputs, "outputs": inputs})
+	return st.ensure(provider)
+}
+
+// restoreDependencies adds the dependencies that a destroy relies on. It must first delete the protection,
+// then the containers, then their volumes and networks, and the stack's identity last. The next deployment
+// records the exact dependencies.
+func (st state) restoreDependencies() {
+	identity := slices.DeleteFunc(st.resources(), func(r object) bool { return !r.isIdentity() })
+	storage := slices.Concat(st.ofType(networkType), st.ofType(volumeType))
+	containers := st.ofType(containerType)
+	for _, r := range storage {
+		r.dependOn(identity...)
+	}
+	for _, c := range containers {
+		var mounted []any
+		for _, r := range storage {
+			isMount := func(mount object) bool { return mount.text("volumeName") == r.text("id") }
+			switch {
+			case r.host() != c.host():
+			case r.text("type") == networkType:
+				c.dependOn(r)
+			case slices.ContainsFunc(c.object("inputs").list("volumes"), isMount):
+				c.dependOn(r)
+				mounted = append(mounted, r["urn"])
+			}
+		}
+		// This makes Pulumi remove the container before it replaces one of the volumes.
+		c["propertyDependencies"] = map[string]any{"volumes": mounted}
+	}
+	for _, r := range st.ofType(stashType) {
+		if r.isStash(topology.ProtectResource) {
+			r.dependOn(slices.Concat(identity, storage, containers)...)
+		}
+	}
+	st.sortResources()
+}
+
+// dependOn adds dependencies to a resource.
+func (o object) dependOn(others ...object) {
+	dependencies, _ := o["dependencies"].([]any)
+	for _, other := range others {
+		if !slices.Contains(dependencies, other["urn"]) {
+			dependencies = append(dependencies, other["urn"])
+		}
+	}
+	o["dependencies"] = dependencies
+}
+
+// sortResources moves each resource behind its parent, provider and dependencies, as Pulumi requires.
+func (st state) sortResources() {
+	resources := st.resources()
+	visited := make([]bool, len(resources))
+	var sorted []object
+	var visit func(i int)
+	visit = func(i int) {
+		if visited[i] {
+			return
+		}
+		visited[i] = true
+		r := resources[i]
+		dependencies, _ := r["dependencies"].([]any)
+		for j, other := range resources {
+			isProvider := r.text("provider") == other.text("urn")+"::"+other.text("id")
+			isDependency := other["delete"] != true && slices.Contains(dependencies, other["urn"])
+			if isProvider || isDependency || r.text("parent") == other.text("urn") {
+				visit(j)
+			}
+		}
+		sorted = append(sorted, r)
+	}
+	for i := range resources {
+		visit(i)
+	}
+	st.setResources(sorted)
+}

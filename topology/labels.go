@@ -36,6 +36,8 @@ const (
 	LabelDistribution = "warren.distribution"
 	// LabelDataDirectory is the host directory in which a node's container stores its data, if it uses one.
 	LabelDataDirectory = "warren.data-directory"
+	// LabelHolder describes the command that has created a container with the role RoleLock.
+	LabelHolder = "warren.holder"
 	// LabelHadData is "true" on a node's container that was created when the stack already had data. Such a
 	// node never forms a new cluster.
 	LabelHadData = "warren.had-data"
@@ -71,6 +73,9 @@ const (
 	// RoleTemporaryNode marks a container that tests an image, or that reads or boots a node's data in
 	// isolation. It belongs to no stack, and is removed when the command that started it exits.
 	RoleTemporaryNode = "temporary-node"
+	// RoleLock marks the container that exists while a command may take nodes out of service. It does not have
+	// LabelStack, because it belongs to that command and not to the deployment.
+	RoleLock = "lock"
 	// RoleFault marks a container that was started to inject a fault.
 	RoleFault = "fault"
 	// RoleFaultyDisk marks the container that provides a simulated disk for a node's volume during a fault.

@@ -241,3 +241,7 @@ const BackupKeyUsername = "warren-backup-key"
 
 // DefaultVirtualHost is the virtual host that every cluster has.
 const DefaultVirtualHost = "/"
+
+// LockName returns the name of a stack's container with the role [RoleLock]. The dot distinguishes it from
+// the container of a node named "lock".
+func LockName(stack string) string { return namePrefix + stack + ".lock" }

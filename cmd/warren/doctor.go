@@ -13,6 +13,7 @@ import (
 	"warren/internal/english"
 	"warren/internal/interrupt"
 	"warren/internal/plan"
+	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/internal/terminal"
 	"warren/internal/wait"
@@ -98,14 +99,13 @@ func printDeadLetterHint(ctx context.Context, out io.Writer, c *cluster.Cluster,
 
 // healLeftoverFaults undoes the faults that a killed `warren verify` left behind, and waits for the cluster
 // to recover. A failure to heal or recover is only printed, because the diagnoses that follow describe what
-// is still wrong. The function returns an error only if ctx is canceled, or if a `warren verify` is still
-// running and holds the lock that [fault.Claim] takes.
+// is still wrong. The function returns an error only if ctx is canceled, or if it cannot lock the stack. The
+// lock keeps it from healing the faults of a `warren verify` that is still running.
 func healLeftoverFaults(ctx context.Context, c *cluster.Cluster, out io.Writer) error {
-	release, err := fault.Claim(ctx, c)
-	if err != nil {
+	if err := c.DisruptionLock().Acquire(ctx, "`warren doctor --heal`", progress.To(out)); err != nil {
 		return err
 	}
-	defer release()
+	defer c.DisruptionLock().Release()
 	stopNotice := interrupt.PrintNoticeOnCancel(ctx, out)
 	defer stopNotice()
 

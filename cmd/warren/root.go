@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/infra/deploy"
+	"warren/internal/progress"
 	"warren/internal/project"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/verify/fault"
 )
 
 // options contains the global flags.
@@ -150,30 +150,25 @@ func (o *options) withCluster(run clusterFunc) func(*cobra.Command, []string) er
 	}
 }
 
-// openForFaults is like open, for commands that inject faults. It refuses a protected stack, and takes a
-// lock so that only one such command on this machine uses the cluster at a time. The caller must call done
-// when it is finished.
-func (o *options) openForFaults(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
-	c, err = o.open(ctx)
+// openForFaults is like open, for commands that inject faults. It refuses a protected stack, and holds the
+// stack's lock until the caller closes the cluster.
+func (o *options) openForFaults(ctx context.Context) (*cluster.Cluster, error) {
+	c, err := o.open(ctx)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if c.Outputs().Protected {
 		defer c.Close()
-		return nil, nil, fmt.Errorf("stack %s is protected, so nothing was changed. This command injects "+
+		return nil, fmt.Errorf("stack %s is protected, so nothing was changed. This command injects "+
 			"faults, which disrupts all clients and puts %s at risk. To allow that, set `warren:protect: false` in "+
 			"Pulumi.%[1]s.yaml and run `warren up --stack %[1]s`", c.Stack(), c.DescribeMessages(ctx))
 	}
-	release, err := fault.Claim(ctx, c)
+	err = c.DisruptionLock().Acquire(ctx, "`warren verify` or `warren soak`", progress.To(os.Stderr))
 	if err != nil {
 		c.Close()
-		return nil, nil, err
+		return nil, err
 	}
-	done = func() {
-		c.Close()
-		release()
-	}
-	return c, done, nil
+	return c, nil
 }
 
 // print writes value as JSON if --json is set. Otherwise it calls printText.

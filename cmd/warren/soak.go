@@ -40,11 +40,11 @@ command heals the cluster before it exits.`,
 
 			stopNotice := interrupt.PrintNoticeOnCancel(cmd.Context(), os.Stderr)
 			defer stopNotice()
-			c, done, err := v.openHealed(cmd.Context())
+			c, err := v.openHealed(cmd.Context())
 			if err != nil {
 				return err
 			}
-			defer done()
+			defer c.Close()
 
 			v.seed = cmp.Or(v.seed, newSeed())
 			cfg.Rig = v.newRig(c, workload)

@@ -217,11 +217,11 @@ func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 
 	stopNotice := interrupt.PrintNoticeOnCancel(ctx, os.Stderr)
 	defer stopNotice()
-	c, done, err := v.openHealed(ctx)
+	c, err := v.openHealed(ctx)
 	if err != nil {
 		return err
 	}
-	defer done()
+	defer c.Close()
 
 	if len(v.faultNames) == 0 && !v.storage && len(c.Outputs().Hosts) > 0 {
 		faults = append(faults, fault.HostFaults()...)
@@ -240,13 +240,13 @@ func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 	return v.finish(ctx, out, run, err)
 }
 
-// openHealed opens the cluster and heals any faults that a killed run left behind. The caller must call
-// done when it has finished with the cluster. Healing must come before the faults for this run are
-// selected, because a host that is still switched off cannot report which faults it supports.
-func (v *verifyFlags) openHealed(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
-	c, done, err = v.openForFaults(ctx)
+// openHealed opens the cluster and heals any faults that a killed run left behind. The caller must close the
+// cluster. Healing must come before the faults for this run are selected, because a host that is still
+// switched off cannot report which faults it supports.
+func (v *verifyFlags) openHealed(ctx context.Context) (*cluster.Cluster, error) {
+	c, err := v.openForFaults(ctx)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	// The list is only used for the message. The error is ignored, because scenario.Heal below reports
 	// anything that cannot be reached.
@@ -258,10 +258,10 @@ func (v *verifyFlags) openHealed(ctx context.Context) (c *cluster.Cluster, done 
 	}
 	err = scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal)
 	if err != nil {
-		done()
-		return nil, nil, fmt.Errorf("healing the faults that an earlier run left behind: %w", err)
+		c.Close()
+		return nil, fmt.Errorf("healing the faults that an earlier run left behind: %w", err)
 	}
-	return c, done, nil
+	return c, nil
 }
 
 // finish prints the result of a run. err is the error that ended the run early, if any, and is included in

@@ -95,6 +95,7 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 	if err != nil {
 		return err
 	}
+	d.prepareLock()
 	hosts, err := d.declareHosts(ctx)
 	if err != nil {
 		return err
@@ -147,6 +148,7 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 			failure: "The cluster's members do not match the stack's nodes.",
 		})
 	}
+	formed = d.unlockAfter(formed)
 	canDelete := runAfter(ctx, func() error { return d.checkLeavingNodes(ctx) }, formed)
 	ready = append(ready, formed, canDelete, d.awaitLoadBalancers(ctx, ready))
 

@@ -15,6 +15,7 @@ import (
 	"warren/definitions/live"
 	"warren/infra/agentbinary"
 	"warren/infra/preflight"
+	"warren/internal/disruption"
 	"warren/internal/engine"
 	"warren/internal/progress"
 	"warren/internal/project"
@@ -95,6 +96,8 @@ type deployment struct {
 	// waitCtx is the context of all waits for containers. cancelWaits cancels it when the deployment fails.
 	waitCtx     context.Context
 	cancelWaits context.CancelFunc
+	// lock keeps other commands from taking nodes out of service. See lock.go.
+	lock *disruption.Lock
 	// trialOnce runs the trial node at most once per deployment, and trialErr is the result.
 	trialOnce sync.Once
 	trialErr  error

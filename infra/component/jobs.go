@@ -61,9 +61,10 @@ func (h *dockerHost) newReconcileJob(
 		h.TLS.reconcileFiles(cluster))
 	job.Labels = h.containerLabels(topology.RoleReconcileJob,
 		h.Live.AgentJobGeneration(cluster.ReconcileJobHostName(), cluster.ReconcileJobName(), desired), nil)
+	lockForScaleIn := func() error { return h.lockForScaleIn(ctx) }
 	// The reconcile job of the previous deployment may be on another host, and must not run at the same time
 	// as the new job. The previous job needs no graceful shutdown, so Pulumi can delete it first.
-	return h.newContainer(ctx, name, job, nil, append(opts, pulumi.DeleteBeforeReplace(true))...)
+	return h.newContainer(ctx, name, job, lockForScaleIn, append(opts, pulumi.DeleteBeforeReplace(true))...)
 }
 
 // agentJob returns the container arguments for a job that the agent runs. The given files are uploaded in

@@ -18,6 +18,7 @@ import (
 	"warren/infra/preflight"
 	"warren/internal/datadir"
 	"warren/internal/engine"
+	"warren/internal/observe"
 	"warren/internal/plan"
 	"warren/topology"
 	"warren/topology/render"
@@ -67,7 +68,11 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 	var replaced atomic.Bool
 	removeOld := sync.OnceValue(func() error {
 		replaced.Store(true)
-		return args.removeOldContainer(ctx.Context(), ctx)
+		err := args.removeOldContainer(ctx.Context(), ctx)
+		if err != nil {
+			args.lock.Release() // The deployment has failed, but the process that runs it may live on.
+		}
+		return err
 	})
 	// The node also waits until the container of its host's trial node has been created.
 	dependencies := append(slices.Clip(args.dependsOn), created(args.trial))
@@ -145,8 +150,17 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 		oldEngine = docker
 	}
 	containerName := cluster.ContainerName(a.node)
-	if _, err := oldEngine.Inspect(ctx, containerName); !cerrdefs.IsNotFound(err) {
-		if err := a.Live.AwaitSafeToStop(ctx, a.Engines, cluster, a.group, a.node); err != nil {
+	if old, err := oldEngine.Inspect(ctx, containerName); !cerrdefs.IsNotFound(err) {
+		var guard observe.Guard
+		if err != nil || !a.isRepair(old.State.Status) {
+			if err := a.acquireLock(pulumiCtx); err != nil {
+				return fmt.Errorf("%s was not restarted: %w", a.node.Name, err)
+			}
+			nodeGuard := a.newGuard(oldEngine, containerName)
+			defer nodeGuard.Close()
+			guard = nodeGuard
+		}
+		if err := a.Live.AwaitSafeToStop(ctx, a.Engines, cluster, a.group, a.node, guard); err != nil {
 			return err
 		}
 	}

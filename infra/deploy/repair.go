@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"warren/infra/preflight"
+	"warren/internal/disruption"
 	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/topology"
@@ -129,6 +130,8 @@ func (s *Stack) removeOrphans(ctx context.Context, st state) (unreachable []stri
 
 // removeOrphansFrom removes the orphans on one engine.
 func (s *Stack) removeOrphansFrom(ctx context.Context, docker *engine.Client, st state) error {
+	lock := disruption.New(s.name, engine.Group{docker})
+	defer lock.Release()
 	for _, name := range st.pendingCreates(containerType) {
 		matches, err := docker.Containers(ctx, s.nameFilter(name))
 		if err != nil {
@@ -142,6 +145,9 @@ func (s *Stack) removeOrphansFrom(ctx context.Context, docker *engine.Client, st
 			// A healthy node is stopped gracefully, so that it transfers leadership of its queues first.
 			isHealthy := strings.Contains(c.Status, "(healthy)")
 			if isHealthy && c.Labels[topology.LabelRole] == topology.RoleNode {
+				if err := lock.Acquire(ctx, "a deployment", s.progress); err != nil {
+					return err
+				}
 				if err := docker.Stop(ctx, c.ID); err != nil {
 					return err
 				}

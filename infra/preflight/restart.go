@@ -26,9 +26,10 @@ func (s *LiveState) CheckReplace(cluster *topology.Cluster, n topology.Node) err
 //
 // group contains n and any other nodes that the deployment changes together with it. Several nodes are only
 // replaced at once if they are down. AwaitSafeToStop therefore returns an error if n is in such a group,
-// and has started serving since the deployment began.
+// and has started serving since the deployment began. guard is described in [observe.Turn].
 func (s *LiveState) AwaitSafeToStop(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, group Group, n topology.Node,
+	guard observe.Guard,
 ) error {
 	desired := Desired(cluster, "", "")
 	s.addHostChanges(cluster, &desired)
@@ -36,7 +37,7 @@ func (s *LiveState) AwaitSafeToStop(
 	self := plan.NodeName(n.NodeName())
 	err := observe.Turn{
 		Node: self, Evaluate: docker.On(n.Host).Evaluator(cluster.ContainerName(n)),
-		Action: group.Action.ForNode(self), Desired: desired,
+		Action: group.Action.ForNode(self), Desired: desired, Guard: guard,
 		Observe: func(ctx context.Context) (plan.State, error) {
 			current, err := observeFrom(ctx, docker, cluster, n.Name, s.Last, s.Unreachable)
 			if err != nil {

@@ -78,15 +78,16 @@ func TestANodeThatIsNeededIsNotChanged(t *testing.T) {
 		require.NoError(t, err)
 		secondGroup := order[1]
 		require.Equal(t, "rabbit2", secondGroup.Nodes[0].Name)
-		assert.NoError(t, live.AwaitSafeToStop(t.Context(), engines, cluster, secondGroup, secondGroup.Nodes[0]))
+		assert.NoError(t,
+			live.AwaitSafeToStop(t.Context(), engines, cluster, secondGroup, secondGroup.Nodes[0], nil))
 
 		docker.Run = enginetest.Prints(agentView(t, "rabbit@rabbit3"))
-		err = live.AwaitSafeToStop(t.Context(), engines, cluster, secondGroup, secondGroup.Nodes[0])
+		err = live.AwaitSafeToStop(t.Context(), engines, cluster, secondGroup, secondGroup.Nodes[0], nil)
 		assert.ErrorContains(t, err,
 			"rabbit2 was not restarted: that is not safe until all other members are serving")
 		thirdGroup := order[2]
 		live.Observed.Nodes[2].State = plan.Down
-		assert.NoError(t, live.AwaitSafeToStop(t.Context(), engines, cluster, thirdGroup, thirdGroup.Nodes[0]),
+		assert.NoError(t, live.AwaitSafeToStop(t.Context(), engines, cluster, thirdGroup, thirdGroup.Nodes[0], nil),
 			"a node that is down may be replaced to bring it back")
 	})
 }
@@ -106,10 +107,11 @@ func TestADrainedNodeThatIsNeededIsNotChanged(t *testing.T) {
 		order, err := live.Order(cluster)
 		require.NoError(t, err)
 		require.Equal(t, "rabbit1", order[0].Nodes[0].Name)
-		assert.NoError(t, live.AwaitSafeToStop(t.Context(), engines, cluster, order[0], order[0].Nodes[0]))
+		assert.NoError(t, live.AwaitSafeToStop(t.Context(), engines, cluster, order[0], order[0].Nodes[0], nil))
 		states["rabbit@rabbit3"] = plan.Down
 		docker.Run = enginetest.Prints(agentViewWithStates(t, states))
-		assert.ErrorContains(t, live.AwaitSafeToStop(t.Context(), engines, cluster, order[0], order[0].Nodes[0]),
+		assert.ErrorContains(t,
+			live.AwaitSafeToStop(t.Context(), engines, cluster, order[0], order[0].Nodes[0], nil),
 			"rabbit1 was not restarted")
 	})
 }
@@ -123,11 +125,12 @@ func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 	live, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 	require.NoError(t, err)
 	together := Group{Nodes: cluster.Nodes[:2]}
-	assert.NoError(t, live.AwaitSafeToStop(t.Context(), docker.Group(), cluster, together, cluster.Nodes[1]),
+	assert.NoError(t,
+		live.AwaitSafeToStop(t.Context(), docker.Group(), cluster, together, cluster.Nodes[1], nil),
 		"rabbit1 and rabbit2 are still down")
 	docker.Run = enginetest.Prints(agentView(t, "rabbit@rabbit1"))
 	assert.ErrorContains(t,
-		live.AwaitSafeToStop(t.Context(), docker.Group(), cluster, together, cluster.Nodes[1]),
+		live.AwaitSafeToStop(t.Context(), docker.Group(), cluster, together, cluster.Nodes[1], nil),
 		"rabbit2 was down when the deployment began, but is serving now. Run `pulumi up` again")
 }
 

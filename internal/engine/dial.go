@@ -37,6 +37,21 @@ func (c *Client) Pipe(ctx context.Context, container string, command ...string) 
 	if err != nil {
 		return nil, err
 	}
+	return relay(attached.HijackedResponse), nil
+}
+
+// Attach is like [Client.Pipe] for the main process of a container, which does not have to be running yet.
+func (c *Client) Attach(ctx context.Context, container string) (net.Conn, error) {
+	attached, err := c.ContainerAttach(ctx, container,
+		client.ContainerAttachOptions{Stream: true, Stdin: true, Stdout: true})
+	if err != nil {
+		return nil, err
+	}
+	return relay(attached.HijackedResponse), nil
+}
+
+// relay returns a connection to the standard input and output of an attached process.
+func relay(attached client.HijackedResponse) net.Conn {
 	callerEnd, relayEnd := net.Pipe()
 	go func() {
 		_, _ = io.Copy(attached.Conn, relayEnd) // This returns when either connection is closed.
@@ -46,5 +61,5 @@ func (c *Client) Pipe(ctx context.Context, container string, command ...string) 
 		_, _ = stdcopy.StdCopy(relayEnd, io.Discard, attached.Reader)
 		_ = relayEnd.Close()
 	}()
-	return callerEnd, nil
+	return callerEnd
 }

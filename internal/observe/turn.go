@@ -30,12 +30,20 @@ type Turn struct {
 	// is needed to check the action's preconditions.
 	Action  plan.Action
 	Desired plan.Desired
+	// Guard keeps other commands from stopping a node on the strength of the same observation. It may only be
+	// nil for the repair of a node that is already down.
+	Guard Guard
 	// Observe returns the current state of the cluster. It can end the wait by returning an error wrapped with
 	// [wait.Abort].
 	Observe func(context.Context) (plan.State, error)
 	// Ready checks additional conditions once the action's preconditions hold, and returns an error if the
 	// wait must continue. It may be nil.
 	Ready func(context.Context, plan.State) error
+}
+
+// Guard excludes other commands while a [Turn] is checked. disruption.Guard implements and documents it.
+type Guard interface {
+	Exclusively(ctx context.Context, check func(context.Context) (running bool, err error)) error
 }
 
 // NotSafeError lists the unmet conditions that prevent a node from being stopped.
@@ -77,11 +85,25 @@ func (t Turn) Await(ctx context.Context) error {
 
 // check returns an error if the node cannot be stopped at present.
 func (t Turn) check(ctx context.Context) error {
-	state, err := t.Observe(ctx)
-	if err != nil {
+	observeAndCheck := func(ctx context.Context) (running bool, err error) {
+		state, err := t.Observe(ctx)
+		if err != nil {
+			return false, err
+		}
+		node, _ := state.Node(t.Node)
+		return node.Running(), t.checkState(ctx, state)
+	}
+	if t.Guard == nil {
+		_, err := observeAndCheck(ctx)
 		return err
 	}
-	if unmet := NotSafeError(t.Action.Unmet(state, t.Desired)); len(unmet) > 0 {
+	return t.Guard.Exclusively(ctx, observeAndCheck)
+}
+
+// checkState returns an error if the node cannot be stopped in the observed state.
+func (t Turn) checkState(ctx context.Context, state plan.State) error {
+	unmet := NotSafeError(append(t.Action.Unmet(state, t.Desired), plan.PendingStops(state, t.Node)...))
+	if len(unmet) > 0 {
 		// The text of the unmet conditions identifies the stage of the wait, so a new text counts as progress.
 		return wait.AtStage(unmet.Error(), unmet)
 	}

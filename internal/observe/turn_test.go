@@ -56,3 +56,16 @@ func TestANodeThatIsDownOrFrozenCanBeRestarted(t *testing.T) {
 	assert.NoError(t, turnWithClassicQueue(plan.Down, "").check(t.Context()))
 	assert.NoError(t, turnWithClassicQueue(plan.StateUnknown, "").check(t.Context()))
 }
+
+func TestANodeThatIsStillStoppingDelaysATurn(t *testing.T) {
+	state := plan.State{Nodes: []plan.Node{
+		{Name: "rabbit@rabbit1", State: plan.Serving, Stopping: true},
+		{Name: "rabbit@rabbit2", State: plan.Serving},
+		{Name: "rabbit@rabbit3", State: plan.Down},
+	}}
+	check := func(node plan.NodeName) error { return Turn{Node: node}.checkState(t.Context(), state) }
+
+	assert.ErrorContains(t, check("rabbit@rabbit2"), "rabbit1 is not being stopped")
+	assert.NoError(t, check("rabbit@rabbit1"), "an interrupted stop can be repeated")
+	assert.NoError(t, check("rabbit@rabbit3"), "a node that is down can be repaired")
+}

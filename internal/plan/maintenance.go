@@ -53,6 +53,22 @@ func StopForMaintenance(node NodeName) Action {
 	return a
 }
 
+// PendingStops returns a condition for each other node whose stop must end before the given node may stop. A
+// node that has been asked to stop keeps serving for a while, and stops even if the command that asked for it
+// has been killed. A node that is known not to be running does not have to wait.
+func PendingStops(s State, node NodeName) []Condition {
+	if self, _ := s.Node(node); !self.Running() && self.State != StateUnknown {
+		return nil
+	}
+	var pending []Condition
+	for _, n := range s.Nodes {
+		if n.Name != node && n.Stopping && !n.Member.Is(false) {
+			pending = append(pending, requires(NotStopping, n.Name))
+		}
+	}
+	return pending
+}
+
 // PendingCatchUp returns the conditions that must still be met before the given nodes are serving clients
 // and all their replicas have caught up.
 func PendingCatchUp(s State, d Desired, nodes []NodeName) []Condition {

@@ -65,7 +65,6 @@ type Bench struct {
 	currentSide string // the name of the side being measured
 
 	testedCluster *cluster.Cluster // the stack under test
-	releaseClaim  func()           // releases the exclusive claim on the stack under test
 	scratch       *scratchStack    // the temporary stack, or nil if none is deployed
 }
 

@@ -57,7 +57,7 @@ func (b *Bench) clusterUnderTest(ctx context.Context) (*cluster.Cluster, error) 
 	return b.testedCluster, nil
 }
 
-func (b *Bench) prepareTestedCluster(ctx context.Context) (err error) {
+func (b *Bench) prepareTestedCluster(ctx context.Context) error {
 	c := b.testedCluster
 	switch {
 	case c.Stack() == scratchName:
@@ -68,8 +68,8 @@ func (b *Bench) prepareTestedCluster(ctx context.Context) (err error) {
 		return fmt.Errorf("stack %s is protected, and the benchmarks would disrupt it: to allow that, set "+
 			"`warren:protect: false` in Pulumi.%[1]s.yaml and run `warren up --stack %[1]s`", c.Stack())
 	}
-	// Lock the stack, so that no other process injects or heals faults in it.
-	if b.releaseClaim, err = fault.Claim(ctx, c); err != nil {
+	report := func(line string) { b.logf("%s", line) }
+	if err := c.DisruptionLock().Acquire(ctx, "a benchmark", report); err != nil {
 		return err
 	}
 	if err := scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal); err != nil {
@@ -82,13 +82,10 @@ func (b *Bench) prepareTestedCluster(ctx context.Context) (err error) {
 }
 
 func (b *Bench) closeTestedCluster() {
-	if b.releaseClaim != nil {
-		b.releaseClaim()
-	}
 	if b.testedCluster != nil {
 		_ = b.testedCluster.Close() // Only idle connections remain.
 	}
-	b.testedCluster, b.releaseClaim = nil, nil
+	b.testedCluster = nil
 }
 
 // controlCluster returns a cluster that matches the stack under test, except that it uses the default

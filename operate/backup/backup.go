@@ -163,16 +163,29 @@ func dataMount(volume, directory string) mount.Mount {
 	return mount.Mount{Type: mount.TypeBind, Source: directory}
 }
 
+const (
+	// lockActivity describes a backup to the commands that wait for it.
+	lockActivity = "`warren backup`"
+	// restartLockTimeout is how long a backup keeps the stack locked while a node starts again. A node that
+	// takes longer may need a repair. No other node can be stopped in any case until the node is back.
+	restartLockTimeout = 2 * time.Minute
+)
+
 // Save writes an archive of a running cluster. The archive contains every message that was confirmed before
 // Save was called and that no consumer had acknowledged when Save returned, except for the omissions listed
 // in the manifest.
 //
 // Save stops each node that it copies. The node starts again afterwards, even if this process is killed.
-// Save does not wait for the last node to come back; [Finalize] does.
+// Save does not wait for the last node to come back; [Finalize] does. The stack stays locked against other
+// disruptions until then, or until c is closed.
 func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Manifest, error) {
 	if err := checkSeries(c); err != nil {
 		return Manifest{}, err
 	}
+	if err := c.DisruptionLock().Acquire(ctx, lockActivity, o.Progress); err != nil {
+		return Manifest{}, fmt.Errorf("nothing was saved: %w", err)
+	}
+	o.Confirm = c.DisruptionLock().Prompt(o.Confirm)
 
 	var d *draft
 	var snap snapshot
@@ -214,12 +227,8 @@ func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Man
 		return Manifest{}, fmt.Errorf("recording the backup key in the cluster: %w", err)
 	}
 
-	for i, name := range d.Nodes {
-		state := snap.state
-		if i > 0 || time.Since(snap.time) > 2*time.Second {
-			state = plan.State{} // The snapshot is too old to decide whether a node may stop.
-		}
-		if err := d.saveNode(ctx, c, name, state, p, o.Progress); err != nil {
+	for _, name := range d.Nodes {
+		if err := d.saveNode(ctx, c, name, p, o.Progress); err != nil {
 			return Manifest{}, err
 		}
 		if name == d.Base {
@@ -262,21 +271,32 @@ func formatQueues(ids []plan.QueueID, limit int) string {
 // RabbitMQ, it runs the agent's pause command in the node's container. The agent starts RabbitMQ again when
 // that command ends, which happens when saveNode returns.
 func (d *draft) saveNode(
-	ctx context.Context, c *cluster.Cluster, name string, state plan.State, p plan.BackupPlan,
-	progress progress.Func,
+	ctx context.Context, c *cluster.Cluster, name string, p plan.BackupPlan, progress progress.Func,
 ) (err error) {
 	node, err := c.Node(name)
 	if err != nil {
 		return err
 	}
+	// The lock may have been released during a prompt, or during the restart of the previous node.
+	if err := c.DisruptionLock().Acquire(ctx, lockActivity, progress); err != nil {
+		return fmt.Errorf("%s was not stopped: %w", name, err)
+	}
+	guard := c.Guard(node)
+	defer guard.Close()
 	docker := c.DockerOn(node.Host)
 	inspectedBefore, err := docker.Inspect(ctx, node.Container)
 	if err != nil {
 		return err
 	}
 
+	// Flushing detects a full disk or a closed pipe before the node is stopped. It can block, so it must not
+	// come between the node's turn and its stop.
+	if err := d.flush(); err != nil {
+		return err
+	}
+
 	var turn errgroup.Group
-	turn.Go(func() error { return d.awaitTurn(ctx, c, node, state, p) })
+	turn.Go(func() error { return d.awaitTurn(ctx, c, node, guard, p) })
 	volume, openErr := openVolume(ctx, c, node, inspectedBefore)
 	turnErr := turn.Wait()
 	if openErr != nil {
@@ -287,10 +307,6 @@ func (d *draft) saveNode(
 		return fmt.Errorf("%s was not stopped: %w", name, turnErr)
 	}
 
-	// Flushing detects a full disk or a closed pipe before the node is stopped.
-	if err := d.flush(); err != nil {
-		return err
-	}
 	// A drain stops the node's quorum replicas before its classic queues, so a message that a classic queue
 	// dead-letters in between would be missing from the copy. The Erlang function keep_replicating, which is
 	// called below, prevents that.
@@ -314,8 +330,7 @@ func (d *draft) saveNode(
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		return fmt.Errorf("cannot pause %s: another backup is running, or `warren up` has not deployed this "+
-			"version yet", name)
+		return fmt.Errorf("the agent of %s did not pause the node. Run `warren doctor` to see what is wrong", name)
 	}
 
 	var lastKeepAlive time.Time
@@ -337,26 +352,19 @@ func (d *draft) saveNode(
 }
 
 // awaitTurn waits until the cluster can spare a node, and the node has every confirmed message of the
-// queues that the plan copies from that node. It then adds these queues to the manifest. If state is not
-// empty, it is used as the first observation of the cluster.
+// queues that the plan copies from that node. It then adds these queues to the manifest.
 func (d *draft) awaitTurn(
-	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, state plan.State, p plan.BackupPlan,
+	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, guard observe.Guard, p plan.BackupPlan,
 ) error {
 	self := plan.NodeName(node.NodeName)
-	observeCluster := func(ctx context.Context) (plan.State, error) {
-		if state.QueuesKnown {
-			recent := state
-			state = plan.State{}
-			return recent, nil
-		}
-		return c.ObserveFromNode(ctx, node)
-	}
+	observeCluster := func(ctx context.Context) (plan.State, error) { return c.ObserveFromNode(ctx, node) }
+	var queues []Queue
 	checkHasMessages := func(ctx context.Context, state plan.State) error {
 		var nodeSurvey survey
 		if err := c.Call(ctx, node, erlang.Replicas("survey", nil), &nodeSurvey); err != nil {
 			return err
 		}
-		var queues []Queue
+		queues = nil
 		unsaved := maps.Clone(p.Sources)
 		maps.DeleteFunc(unsaved, func(_ plan.QueueID, source plan.NodeName) bool { return source != self })
 		for _, r := range nodeSurvey.Queues {
@@ -377,14 +385,17 @@ func (d *draft) awaitTurn(
 			return wait.AtStage(len(behind),
 				fmt.Errorf("the node is missing messages of %s", formatQueues(behind, maxListedQueues)))
 		}
-		d.Queues = append(d.Queues, queues...)
 		return nil
 	}
 	turn := observe.Turn{
-		Node: self, Evaluate: c.DockerOn(node.Host).Evaluator(node.Container),
+		Node: self, Evaluate: c.DockerOn(node.Host).Evaluator(node.Container), Guard: guard,
 		Action: plan.StopForBackup(self), Desired: c.Desired(), Observe: observeCluster, Ready: checkHasMessages,
 	}
-	return turn.Await(ctx)
+	if err := turn.Await(ctx); err != nil {
+		return err
+	}
+	d.Queues = append(d.Queues, queues...)
+	return nil
 }
 
 // awaitNodeRestart waits until a node serves clients again. It then starts the node's join job, as a rolling
@@ -394,7 +405,8 @@ func awaitNodeRestart(ctx context.Context, c *cluster.Cluster, name string) erro
 	if err != nil {
 		return err
 	}
-	if err := c.AwaitServing(ctx, node); err != nil {
+	err = c.DisruptionLock().ReleaseIfSlow(restartLockTimeout, func() error { return c.AwaitServing(ctx, node) })
+	if err != nil {
 		return err
 	}
 	// The join job's container may have been pruned, which is not an error.
@@ -408,6 +420,7 @@ func awaitNodeRestart(ctx context.Context, c *cluster.Cluster, name string) erro
 // the cluster, so that the cluster's metrics report it. If alertAfter is not 0, an alert fires when no
 // newer backup is recorded within that time.
 func Finalize(ctx context.Context, c *cluster.Cluster, m Manifest, alertAfter time.Duration) error {
+	defer c.DisruptionLock().Release()
 	if err := awaitNodeRestart(ctx, c, m.Base); err != nil {
 		return err
 	}

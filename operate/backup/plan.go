@@ -20,9 +20,7 @@ import (
 // snapshot is the state of the cluster before a backup stops any node.
 type snapshot struct {
 	// node is the Erlang name of the node that was queried.
-	node string
-	// time is when the snapshot was completed.
-	time  time.Time
+	node  string
 	state plan.State
 	// rawDefinitions contains the definitions as RabbitMQ exported them, and routing is parsed from them.
 	rawDefinitions json.RawMessage
@@ -65,7 +63,6 @@ func takeSnapshot(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	if err != nil {
 		return snapshot{}, err
 	}
-	s.time = time.Now()
 	return s, nil
 }
 

@@ -101,6 +101,9 @@ func (a *Archive) RestoreStack(ctx context.Context, target Target, o RestoreOpti
 		return err
 	}
 	defer c.Close()
+	if err := c.DisruptionLock().Acquire(ctx, "`warren restore`", o.Progress); err != nil {
+		return fmt.Errorf("%w\nNo message is lost. To continue, run `warren restore` again", err)
+	}
 	report, err := state.releaseAll(ctx, c, target, o.Progress)
 	if err != nil {
 		return fmt.Errorf("%w\nNo message is lost. Fix the cause, and run `warren restore` again", err)

@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"time"
 
+	"warren/internal/disruption"
 	"warren/internal/engine"
 	"warren/internal/rabbitmq"
 	"warren/topology"
@@ -29,7 +30,8 @@ type Cluster struct {
 	transport *http.Transport
 	rabbit    *rabbitmq.Client
 	// tls is the client TLS configuration, or nil if the stack does not use TLS.
-	tls *tls.Config
+	tls  *tls.Config
+	lock *disruption.Lock
 }
 
 // Open returns the cluster that the stack outputs describe. The containers do not have to be running. Open
@@ -55,6 +57,7 @@ func Open(outputs topology.Outputs) (*Cluster, error) {
 		host:           management.Hostname(),
 		engines:        engines,
 		containerHosts: hostsByContainer(outputs),
+		lock:           disruption.New(outputs.Stack, engines),
 		tls:            tlsConfig,
 		transport: &http.Transport{
 			TLSClientConfig: tlsConfig,
@@ -68,10 +71,19 @@ func Open(outputs topology.Outputs) (*Cluster, error) {
 	return c, nil
 }
 
-// Close releases the connections to the Docker engines.
+// Close releases the stack's lock, if it is held, and the connections to the Docker engines.
 func (c *Cluster) Close() error {
+	c.lock.Release()
 	c.transport.CloseIdleConnections()
 	return c.engines.Close()
+}
+
+// DisruptionLock returns the lock that a command must hold while it takes nodes out of service.
+func (c *Cluster) DisruptionLock() *disruption.Lock { return c.lock }
+
+// Guard returns the guard for stopping a node. The caller must close it.
+func (c *Cluster) Guard(node topology.NodeOutput) *disruption.Guard {
+	return &disruption.Guard{Lock: c.lock, Docker: c.DockerOn(node.Host), Container: node.Container}
 }
 
 // Outputs returns the stack outputs that the cluster was opened with, except that their URLs log in as the

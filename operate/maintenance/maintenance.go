@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"golang.org/x/sync/errgroup"
 
+	"warren/internal/disruption"
 	"warren/internal/english"
 	"warren/internal/observe"
 	"warren/internal/parallel"
@@ -59,13 +60,20 @@ type StopOptions struct {
 // does not restart the node, not even after a reboot.
 func (m Maintenance) Stop(ctx context.Context, node topology.NodeOutput, o StopOptions) (StopResult, error) {
 	c := m.Cluster
+	if err := m.lock(ctx, node.Name); err != nil {
+		return StopResult{}, fmt.Errorf("%s was not stopped: %w", node.Name, err)
+	}
+	defer c.DisruptionLock().Release()
+	guard := c.Guard(node)
+	defer guard.Close()
+
 	state, err := m.containerState(ctx, node)
 	if err != nil {
 		return StopResult{}, err
 	}
 	result := StopResult{Nodes: []string{node.Name}}
 	if state == container.StateRunning {
-		impact, err := m.awaitSafeToStop(ctx, node, o.Confirm)
+		impact, err := m.awaitSafeToStop(ctx, node, guard, c.DisruptionLock().Prompt(o.Confirm))
 		if err != nil {
 			return StopResult{}, fmt.Errorf("%s was not stopped: %w", node.Name, err)
 		}
@@ -81,10 +89,15 @@ func (m Maintenance) Stop(ctx context.Context, node topology.NodeOutput, o StopO
 	return result, m.stopContainer(ctx, node)
 }
 
+// lock acquires the stack's lock for `warren stop` with the given argument.
+func (m Maintenance) lock(ctx context.Context, argument string) error {
+	return m.Cluster.DisruptionLock().Acquire(ctx, "`warren stop "+argument+"`", m.Progress)
+}
+
 // awaitSafeToStop waits until it is safe to stop the node, and returns the impact of the stop. It fails
 // immediately if waiting cannot make the stop safe.
 func (m Maintenance) awaitSafeToStop(
-	ctx context.Context, node topology.NodeOutput, confirm func(string) error,
+	ctx context.Context, node topology.NodeOutput, guard *disruption.Guard, confirm func(string) error,
 ) (plan.Impact, error) {
 	self := plan.NodeName(node.NodeName)
 	var impact plan.Impact
@@ -103,7 +116,7 @@ func (m Maintenance) awaitSafeToStop(
 		return state, nil
 	}
 	turn := observe.Turn{
-		Node: self, Evaluate: m.Cluster.DockerOn(node.Host).Evaluator(node.Container),
+		Node: self, Evaluate: m.Cluster.DockerOn(node.Host).Evaluator(node.Container), Guard: guard,
 		Action: plan.StopForMaintenance(self), Desired: m.Cluster.Desired(), Observe: observeImpact,
 	}
 	m.Progress.Printf("Waiting until the cluster can spare %s.", node.Name)
@@ -118,7 +131,11 @@ func (m Maintenance) awaitSafeToStop(
 	if question == "" {
 		return impact, nil
 	}
+	guard.Close()
 	if err := confirm(question); err != nil {
+		return impact, err
+	}
+	if err := m.lock(ctx, node.Name); err != nil {
 		return impact, err
 	}
 	return impact, turn.Await(ctx) // The cluster may have changed while the operator was answering.
@@ -167,6 +184,13 @@ func formatQueues(queues []plan.QueueID) string {
 // StopAll stops all nodes at the same time. Load balancers and monitoring keep running.
 func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (StopResult, error) {
 	c := m.Cluster
+	// Restarting a cluster that is down is a repair, which does not wait for other commands.
+	if m.majorityServes(ctx) {
+		if err := m.lock(ctx, "--all"); err != nil {
+			return StopResult{}, fmt.Errorf("no node was stopped: %w", err)
+		}
+		defer c.DisruptionLock().Release()
+	}
 	result := StopResult{SilencedUntil: m.silence(ctx, clusterSilenceComment, silence, allAlerts())}
 	m.Progress.Printf("Stopping all nodes.")
 	// The marker file informs each agent that the whole cluster is stopping. Without the file, an agent would
@@ -190,6 +214,17 @@ func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (StopRe
 		}
 		return m.stopContainer(ctx, node)
 	})
+}
+
+// majorityServes reports whether more than half of the nodes accept clients.
+func (m Maintenance) majorityServes(ctx context.Context) bool {
+	serving := 0
+	for _, node := range m.Cluster.Nodes() {
+		if m.Cluster.Serves(ctx, node) {
+			serving++
+		}
+	}
+	return 2*serving > len(m.Cluster.Nodes())
 }
 
 // abandonStop cleans up after a stop that was interrupted before any node was stopped. It ends the

@@ -4,6 +4,7 @@ package enginetest
 
 import (
 	"archive/tar"
+	"bufio"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -257,7 +258,7 @@ func (f *Fake) routes() *http.ServeMux {
 		"DELETE /containers/{name}":      f.recordName(&f.Removed),
 		"POST /containers/{name}/wait":   RespondJSON(`{"StatusCode": 0}`),
 		"POST /containers/{name}/exec":   f.createExec,
-		"POST /containers/{name}/attach": func(w http.ResponseWriter, r *http.Request) { hijackAndSend(w, r, "") },
+		"POST /containers/{name}/attach": attachAndEcho,
 		"POST /exec/{id}/start":          f.attachExec,
 		"GET /exec/{id}/json": func(w http.ResponseWriter, r *http.Request) {
 			fmt.Fprintf(w, `{"ExitCode": %d}`, f.resultOf(r).ExitCode)
@@ -471,7 +472,21 @@ func hijackAndSend(w http.ResponseWriter, r *http.Request, stdout string) {
 		return
 	}
 	defer conn.Close()
-	_, _ = io.WriteString(conn,
-		"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"+
-			Frame(stdcopy.Stdout, stdout))
+	_, _ = io.WriteString(conn, upgradeResponse+Frame(stdcopy.Stdout, stdout))
+}
+
+const upgradeResponse = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"
+
+// attachAndEcho attaches the client to a process that repeats each line of its input.
+func attachAndEcho(w http.ResponseWriter, _ *http.Request) {
+	conn, input, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	defer conn.Close()
+	_, _ = io.WriteString(conn, upgradeResponse)
+	for lines := bufio.NewScanner(input); lines.Scan(); {
+		_, _ = io.WriteString(conn, Frame(stdcopy.Stdout, lines.Text()+"\n"))
+	}
 }

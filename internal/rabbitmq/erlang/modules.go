@@ -22,6 +22,8 @@ var (
 	sandboxSource string
 	//go:embed warren_fault.erl
 	faultSource string
+	//go:embed warren_lock.erl
+	lockSource string
 	//go:embed node_pulse.erl
 	pulseSource string
 	//go:embed prompt_election.erl
@@ -53,6 +55,11 @@ func Replicas(function string, argument any) Call {
 // Fault returns a call of a function in warren_fault.erl, which injects and heals faults.
 func Fault(function string, argument any) Call {
 	return Call{module: module{"warren_fault", faultSource}, function: function, argument: argument}
+}
+
+// Lock returns a call of a function in warren_lock.erl, which keeps two commands from stopping nodes at once.
+func Lock(function string, argument any) Call {
+	return Call{module: module{"warren_lock", lockSource}, function: function, argument: argument}
 }
 
 // BootSandbox returns the call that boots RabbitMQ in a mode in which no message expires; see

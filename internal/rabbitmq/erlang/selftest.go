@@ -28,6 +28,7 @@ func testedModules() []testedModule {
 		// Functions such as Node return a Call. Only the call's module is needed here, so the function name and
 		// the argument are left empty.
 		{Node("", nil).module, []topology.Feature{topology.FeatureDeployment}},
+		{Lock("", nil).module, []topology.Feature{topology.FeatureDeployment}},
 		{Transfer("", nil).module, []topology.Feature{topology.FeatureMessages, topology.FeatureBackup}},
 		{resident[NodePulse], []topology.Feature{topology.FeaturePulse}},
 		{resident[PromptElection], []topology.Feature{topology.FeaturePromptElection}},

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/livestack"
+	"warren/topology"
 )
 
 // outputsOf returns all outputs of a stack as JSON.
@@ -97,6 +98,27 @@ func TestRefusedDeploymentsChangeNothing(t *testing.T) {
 	require.ErrorContains(t, err, "was deployed under the name "+s.Cluster)
 	s.Rename(s.Cluster)
 	assertUnchanged("another name")
+
+	t.Log("a replacement of data volumes that no container uses")
+	docker := func(args ...string) string {
+		t.Helper()
+		text, err := exec.CommandContext(t.Context(), "docker", args...).CombinedOutput()
+		require.NoError(t, err, string(text))
+		return string(text)
+	}
+	inspectVolumes := []string{"volume", "inspect", "--format", "{{.Name}} {{.CreatedAt}}"}
+	for _, n := range out.Nodes {
+		volume := n.Container + topology.VolumeSuffix
+		inspectVolumes = append(inspectVolumes, volume)
+		for id := range strings.FieldsSeq(docker("ps", "--all", "--quiet", "--filter", "volume="+volume)) {
+			docker("rm", "--force", id)
+		}
+	}
+	volumesBefore := docker(inspectVolumes...)
+	_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**::rabbit*-data"}))
+	require.ErrorContains(t, err, "-data is in use and cannot be replaced")
+	requireNodesRunning(t, s.MustUp())
+	assert.Equal(t, volumesBefore, docker(inspectVolumes...))
 	s.Destroy()
 }
 

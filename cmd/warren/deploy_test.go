@@ -58,7 +58,7 @@ func TestDownDoesNotGuessBetweenStacks(t *testing.T) {
 
 	require.NoError(t, os.WriteFile("Pulumi.staging.yaml", nil, 0o600))
 	assert.ErrorContains(t, confirmDown(), "`warren down --stack dev`")
-	t.Setenv("PULUMI_STACK", "organization/shop/staging")
+	t.Setenv("PULUMI_STACK", "staging")
 	assert.ErrorContains(t, confirmDown(), "`warren down --stack staging`")
 	assert.NoError(t, confirmDown("--stack", "dev"))
 }

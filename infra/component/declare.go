@@ -107,11 +107,15 @@ func beforeCreate(
 // preventReplacement returns a resource option that stops Pulumi from recreating a resource that is in use,
 // because of `pulumi up --replace` or because the state has lost track of it. The description names the
 // resource in the error, for example "the volume x".
+//
+// A volume with a node's data (hasData) is not replaced even if no container uses it. It may still be created
+// if it is not in the state, as after a restore, because that leaves an existing volume as it is.
 func preventReplacement(
-	ctx *pulumi.Context, name, description string, inUse bool,
+	ctx *pulumi.Context, name, description string, inUse, hasData bool,
 ) (pulumi.ResourceOption, error) {
+	keep := inUse || hasData
 	hook, err := beforeCreate(ctx, "keep-"+name, func(urn pulumi.URN) error {
-		if !inUse {
+		if !keep {
 			return nil
 		}
 		exists, err := preflight.InState(ctx, urn)
@@ -121,12 +125,15 @@ func preventReplacement(
 		if exists {
 			return errIrreplaceable(description)
 		}
+		if !inUse {
+			return nil
+		}
 		return fmt.Errorf("%s is in use, but is missing from the stack's state, as happens after a refresh "+
 			"against another Docker engine. Run `warren up --stack %s`, which repairs the state first. If you "+
 			"deploy with a Pulumi program of your own, import an earlier version of the state with `pulumi stack "+
 			"import`", description, ctx.Stack())
 	})
-	if err != nil || !inUse {
+	if err != nil || !keep {
 		return hook, err
 	}
 	// If the provider asks for a replacement, Pulumi otherwise deletes the resource before it calls the hook.

@@ -161,7 +161,7 @@ func (h *dockerHost) newNetwork(ctx *pulumi.Context, name string) (*docker.Netwo
 	cluster := h.Topology
 	renewal := h.Live.NetworkRenewal(h.host, cluster.NetworkName())
 	noReplace, err := preventReplacement(ctx, name, "the network "+cluster.NetworkName(),
-		h.Live.InUse(h.host, cluster.NetworkName()))
+		h.Live.InUse(h.host, cluster.NetworkName()), false)
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +204,8 @@ func (h *dockerHost) newVolume(
 	ctx *pulumi.Context, resourceName, name, role string, extra labels, opts ...pulumi.ResourceOption,
 ) (*docker.Volume, error) {
 	renewal := h.Live.VolumeRenewal(h.host, name)
-	noReplace, err := preventReplacement(ctx, resourceName, "the volume "+name, h.Live.InUse(h.host, name))
+	noReplace, err := preventReplacement(ctx, resourceName, "the volume "+name, h.Live.InUse(h.host, name),
+		h.Live.KeepsDataIn(h.Topology, name))
 	if err != nil {
 		return nil, err
 	}

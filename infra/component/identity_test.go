@@ -143,3 +143,21 @@ func TestTheProtectionDependsDirectlyOnTheDataAndTheIdentity(t *testing.T) {
 		assert.Equal(t, []string{"keep-identity-" + name}, stashes[name].BeforeCreate)
 	}
 }
+
+// The hook that refuses a replacement only protects a volume if Pulumi has not deleted the volume by then.
+func TestADataVolumeWithoutAContainerIsKept(t *testing.T) {
+	docker := deployedEngine()
+	docker.Containers = nil
+	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
+	require.NoError(t, deployWith(t, r, docker, nil))
+	volumes := r.OfType(pulumitest.Volume)
+	assert.True(t, volumes["rabbit1-data"].CreatesFirst)
+	assert.False(t, volumes["haproxy-config"].CreatesFirst)
+
+	docker = deployedEngine()
+	docker.Containers = docker.Containers[:2]
+	docker.VolumeCount = 2
+	r = &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
+	require.NoError(t, deployWith(t, r, docker, nil))
+	assert.False(t, r.OfType(pulumitest.Volume)["rabbit3-data"].CreatesFirst, "a lost volume is replaced")
+}

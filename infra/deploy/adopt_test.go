@@ -2,12 +2,15 @@ package deploy
 
 import (
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/project"
 	"warren/topology"
 )
 
@@ -89,7 +92,7 @@ func TestTheStateOfAnotherClusterIsNotOverwritten(t *testing.T) {
 	s, _ := p.open("dev")
 	saved := p.state(s)
 	saved.ofType(stashType)[1].object("outputs")["output"] = "4567"
-	_, err := s.stateToRestoreInto(t.Context(), saved, nil)
+	_, err := s.stateToRestoreInto(t.Context(), saved, nil, nil)
 	require.ErrorContains(t, err, "belongs to another cluster")
 	assert.NotContains(t, p.calls(), "stack rm")
 }
@@ -115,4 +118,92 @@ func TestThePluginVersionMatchesTheSDK(t *testing.T) {
 	text, err := os.ReadFile("../../go.mod")
 	require.NoError(t, err)
 	assert.Contains(t, string(text), "pulumi-docker/sdk/v4 v"+dockerPluginVersion+"\n")
+}
+
+// dataVolume is the data volume of rabbit1, as an engine lists it.
+const dataVolume = `{"Name": "warren-dev-rabbit1-data", "Labels": {"` + topology.LabelRole + `": "` +
+	topology.RoleNode + `", "` + topology.LabelNode + `": "rabbit1"}}`
+
+// keepImports makes the fake pulumi store the states that it imports.
+const keepImports = `[[ $* != "stack import "* ]] || cat >"$project/state.json"` + "\n"
+
+func TestTheVolumeOfAKilledReplacementIsAdopted(t *testing.T) {
+	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, dataVolume))
+	p := newProject(t, refreshedState)
+	s, _ := p.open("dev")
+	st := p.state(s)
+	require.NoError(t, s.adoptMissing(t.Context(), st))
+	st.ofType(volumeType)[0]["pendingReplacement"] = true
+	require.NoError(t, s.adoptMissing(t.Context(), st))
+	assert.NotContains(t, st.ofType(volumeType)[0], "pendingReplacement")
+}
+
+func TestALostHostIsRemovedFromADamagedState(t *testing.T) {
+	h1, h2 := startEngineWithVolumes(t, dataVolume), startEngineWithVolumes(t, "")
+	p := newProject(t, strings.NewReplacer("unix:///nosuch1", h1, "unix:///nosuch2", h2).Replace(threeHostState))
+	p.fakePulumi(keepImports + `[[ $* != "preview "* ]] || grep -q rabbit1-data "$project/state.json" || exit 1`)
+	p.write("Pulumi.dev.yaml",
+		`config: {warren:hosts: [{name: h1, engine: "`+h1+`"}, {name: h2, engine: "`+h2+`"}]}`)
+	s, _ := p.open("dev")
+	st := p.state(s)
+	st.ensure(mustParse(t, refreshedState).ofType(stashType)[1]) // This is the owner.
+	require.NoError(t, s.forgetLostHosts(t.Context(), st))
+}
+
+func TestAStateWithAnotherNetworkIsNotReportedAsRestored(t *testing.T) {
+	p := newProject(t, strings.Replace(refreshedState, `"resources": [`,
+		`"resources": [{"type": "`+networkType+`", "id": "old", "inputs": {"name": "warren-dev"}},`, 1))
+	s, _ := p.open("dev")
+	restore := func(id string) error {
+		network := dockerObject{resourceType: networkType, name: "warren-dev", id: id}
+		_, err := s.stateToRestoreInto(t.Context(), p.state(s), nil, []dockerObject{network})
+		return err
+	}
+	require.NoError(t, restore("old"))
+	require.ErrorContains(t, restore("new"), "discard that state")
+}
+
+func TestARestoredStateIsProtectedIfTheSettingsSaySo(t *testing.T) {
+	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, dataVolume))
+	unprotected := strings.Replace(refreshedState, `"protect": true`, `"protect": false`, 1)
+	p := newProject(t, unprotected)
+	p.fakePulumi(keepImports)
+	p.write("Pulumi.dev.yaml", "config: {}")
+	s, _ := p.open("dev")
+	require.NoError(t, s.copyFiles())
+	target := &RestoreTarget{stack: s}
+	_, err := target.RestoreState(t.Context(), map[string][]byte{savedStateFile: []byte(unprotected)})
+	require.NoError(t, err)
+	assert.Contains(t, p.read("state.json"), `"protect":true`)
+}
+
+func TestAMistypedPassphraseLosesNoSecrets(t *testing.T) {
+	const original = "encryptionsalt: original\nconfig: {}\n"
+	p := newProject(t, emptyState)
+	p.write("Pulumi.dev.yaml", original)
+	p.fakePulumi(`case "$*" in
+"stack rm "*) exit ;;
+"config --show-secrets "*) echo "error: incorrect passphrase" >&2; exit 255 ;;
+esac`)
+	s, _ := p.open("dev")
+	files := map[string][]byte{savedSecretsFile: []byte("{}")}
+	require.NoError(t, s.restoreSecretSettings(t.Context(), p.state(s), files))
+	copies, err := filepath.Glob(p.file("*.bak"))
+	require.NoError(t, err)
+	require.Len(t, copies, 1)
+	assert.Equal(t, original, p.read(filepath.Base(copies[0])))
+}
+
+func TestAStackOfAnotherProjectIsNotOpened(t *testing.T) {
+	p := newProject(t, emptyState)
+	for name, isOwn := range map[string]bool{
+		"dev": true, "organization/warren/dev": true, "organization/other/dev": false, "acme/dev": false,
+	} {
+		t.Setenv(project.StackVariable, name)
+		_, err := Open(t.Context(), p.dir, project.DefaultStack(t.Context(), p.dir), Options{})
+		assert.Equal(t, isOwn, err == nil, name)
+	}
+	for _, flag := range []string{"-s", "-ysprod", "--stack=prod", "-C", "-C..", "--cwd", "--cwd=.."} {
+		assert.Error(t, checkFlags([]string{flag}), flag)
+	}
 }

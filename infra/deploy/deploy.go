@@ -96,7 +96,8 @@ func Activate(
 // Open activates the project in dir or in a parent of dir, and returns the named stack.
 func Open(ctx context.Context, dir, name string, opts Options) (*Stack, error) {
 	if name == "" || strings.ContainsAny(name, "/ ") {
-		return nil, fmt.Errorf("%q is not a valid stack name", name)
+		return nil, fmt.Errorf("%q is not a valid stack name: pass --stack with a name that has no "+
+			"organization or project", name)
 	}
 	if err := checkFlags(opts.PulumiFlags); err != nil {
 		return nil, err
@@ -314,6 +315,12 @@ func (s *Stack) Down(ctx context.Context) error {
 		return err
 	}
 	s.progress.Printf("Stack %s is deleted. Its file %s was kept.", s.name, project.StackFile(s.name))
+	// The selection is kept, because a repeated `warren down` would otherwise go on to another stack.
+	isSelected := s.name != project.FallbackStack && project.DefaultStack(ctx, s.root) == s.name
+	if isSelected && len(project.Stacks(s.root)) > 1 {
+		s.progress.Printf("Commands without --stack still use stack %s, and `warren up` would create it again. "+
+			"To use another stack, run `warren pulumi stack select NAME`.", s.name)
+	}
 	return os.RemoveAll(s.workDir)
 }
 

@@ -28,7 +28,7 @@ func (s *Stack) forgetLostHosts(ctx context.Context, st state) error {
 	if err != nil {
 		return err
 	}
-	if _, err := s.previewSilently(ctx); err != nil {
+	if err := s.checkDeployable(ctx, st); err != nil {
 		// The deployment would be refused, so undo the change to the state. The old state gets the current
 		// manifest, because importState would otherwise conclude that another run has changed the state.
 		before.deployment()[manifestField] = st.deployment()[manifestField]
@@ -38,6 +38,19 @@ func (s *Stack) forgetLostHosts(ctx context.Context, st state) error {
 		"from the stack's state.", strings.Join(lost, " and host "), len(forgotten))
 	fmt.Fprint(s.opts.Stderr, removalAdvice(lost, forgotten))
 	return nil
+}
+
+// checkDeployable returns an error if a deployment would be refused for another reason than a damaged state.
+func (s *Stack) checkDeployable(ctx context.Context, st state) error {
+	// The half-created containers of a killed run must be removed, not adopted. If the preview fails,
+	// revertState does that, so the next attempt gets further.
+	if len(st.pending()) == 0 {
+		if err := s.adoptMissing(ctx, st); err != nil {
+			return err
+		}
+	}
+	_, err := s.previewSilently(ctx)
+	return err
 }
 
 // revertState imports the state from before a host was removed. An import drops the pending operations,

@@ -62,10 +62,13 @@ func (s *Stack) findUntrackedOn(
 	}
 	defer docker.Close()
 	filter := engine.Labeled(topology.StackLabel(s.name), topology.LabelOwner+"="+owner)
-	onHost := slices.DeleteFunc(st.resources(), func(r object) bool { return r.host() != host.Name })
 	known := map[string]bool{}
-	for _, r := range onHost {
-		known[r.text("id")] = true
+	for _, r := range st.resources() {
+		// Pulumi has already deleted such a volume. If it exists, a killed run has created its replacement.
+		isDeleted := r.text("type") == volumeType && r["pendingReplacement"] == true
+		if r.host() == host.Name && !isDeleted {
+			known[r.text("id")] = true
+		}
 	}
 	add := func(resourceType, id, name string, labels map[string]string, properties map[string]any) {
 		if known[id] {
@@ -82,12 +85,7 @@ func (s *Stack) findUntrackedOn(
 		return nil, err
 	}
 	for _, n := range networks {
-		hasSameName := func(r object) bool {
-			return r.text("type") == networkType && r.object("inputs").text("name") == n.Name
-		}
-		if !known[n.ID] && slices.ContainsFunc(onHost, hasSameName) {
-			// The state has a network elsewhere, so this engine runs a restored copy of the cluster, which has the
-			// same owner as the original.
+		if st.hasOtherNetwork(host.Name, n.Name, n.ID) {
 			return nil, nil
 		}
 		add(networkType, n.ID, n.Name, n.Labels, map[string]any{"driver": n.Driver, "ipamDriver": n.IPAM.Driver})
@@ -131,6 +129,19 @@ func (s *Stack) findUntrackedOn(
 		}
 	}
 	return objects, nil
+}
+
+// hasOtherNetwork reports whether the state knows the named network of a host only under another ID. Either
+// the state is older than the network, or the engine runs a restored copy of the cluster, which has the same
+// owner as the original. Only the operator can tell which is the case.
+func (st state) hasOtherNetwork(host, name, id string) bool {
+	var ids []string
+	for _, r := range st.ofType(networkType) {
+		if r.host() == host && r.object("inputs").text("name") == name {
+			ids = append(ids, r.text("id"))
+		}
+	}
+	return len(ids) > 0 && !slices.Contains(ids, id)
 }
 
 // labelProperty returns Warren's labels in the provider's format. Images and engines add others.

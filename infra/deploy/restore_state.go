@@ -5,9 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
+	"warren/internal/atomicfile"
 	"warren/internal/project"
 	"warren/topology"
 )
@@ -45,7 +49,7 @@ func (t *RestoreTarget) RestoreState(
 			"lost, restore it without --state", project.StackFile(s.name), s.name)
 	}
 
-	st, err := s.stateToRestoreInto(ctx, saved, stackFiles)
+	st, err := s.stateToRestoreInto(ctx, saved, stackFiles, objects)
 	if err != nil {
 		return "", err
 	}
@@ -61,6 +65,12 @@ func (t *RestoreTarget) RestoreState(
 		return "", err
 	}
 	st.restoreDependencies()
+	for _, r := range st.resources() {
+		// The stack may have been protected since the backup, and updateOutputs does not always deploy it.
+		if r.isStash(topology.ProtectResource) && s.settings.protected() {
+			r["protect"] = true
+		}
+	}
 	if err := s.importState(ctx, st); err != nil {
 		return "", err
 	}
@@ -69,9 +79,9 @@ func (t *RestoreTarget) RestoreState(
 
 // stateToRestoreInto returns the stack's state if it belongs to the same cluster as saved, because whatever
 // is left of it is newer than the archive. Otherwise it gives the stack an empty state, unless that would
-// abandon another cluster.
+// abandon another cluster. objects lists what the archive's cluster has on the engines.
 func (s *Stack) stateToRestoreInto(
-	ctx context.Context, saved state, stackFiles map[string][]byte,
+	ctx context.Context, saved state, stackFiles map[string][]byte, objects []dockerObject,
 ) (state, error) {
 	discard := fmt.Sprintf("discard that state with `warren pulumi stack rm %s --force --preserve-config`, "+
 		"and run this command again", s.name)
@@ -87,6 +97,13 @@ func (s *Stack) stateToRestoreInto(
 			"not changed. Only if that other cluster no longer exists, %s", s.name, s.Backend(), discard)
 	}
 	if isSameCluster && last.Deployed {
+		for _, o := range objects {
+			if o.resourceType == networkType && st.hasOtherNetwork(o.host.Name, o.name, o.id) {
+				return nil, fmt.Errorf("the state of stack %s in %s was not changed, because it describes another "+
+					"copy of the cluster, or is older than the network %s. Only if no other copy exists, %s",
+					s.name, s.Backend(), o.name, discard)
+			}
+		}
 		_, err := s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack", s.name)
 		if err != nil {
 			return nil, fmt.Errorf("%w. If the passphrase is lost, %s", err, discard)
@@ -112,6 +129,9 @@ func (s *Stack) restoreSecretSettings(ctx context.Context, saved state, stackFil
 	if err != nil {
 		return err
 	}
+	if err := s.backUpStackFile(); err != nil {
+		return err
+	}
 	if err := s.importIdentity(ctx, nil, secrets); err != nil {
 		return err
 	}
@@ -120,6 +140,23 @@ func (s *Stack) restoreSecretSettings(ctx context.Context, saved state, stackFil
 			"from the archive.", path)
 	}
 	return s.copyFiles()
+}
+
+// backUpStackFile keeps a copy of the stack file, because a passphrase that seems lost may only be mistyped.
+func (s *Stack) backUpStackFile() error {
+	name := project.StackFile(s.name)
+	text, err := os.ReadFile(filepath.Join(s.root, name))
+	if err != nil {
+		return err
+	}
+	backup := name + "." + time.Now().UTC().Format("20060102T150405.000") + ".bak"
+	if err := atomicfile.WriteNew(filepath.Join(s.root, backup), text, 0o600); err != nil {
+		return fmt.Errorf("keeping a copy of %s: %w", name, err)
+	}
+	s.progress.Printf("%s was encrypted with another passphrase, and a copy is kept as %s. If you still have "+
+		"that passphrase, run `warren pulumi stack rm %s --force --preserve-config`, put the copy back, and "+
+		"repeat this command with that passphrase.", name, backup, s.name)
+	return nil
 }
 
 // errOtherKey means that the secrets in the stack file were encrypted with another key than the state.

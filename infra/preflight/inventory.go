@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 
 	"warren/internal/engine"
+	"warren/topology"
 )
 
 // ObjectKey identifies a Docker object by its host and name. Host is empty if the stack runs on a single
@@ -134,6 +135,16 @@ func (s *LiveState) InUse(host, name string) bool {
 		}
 	}
 	return false
+}
+
+// KeepsDataIn reports whether the named volume is the existing data volume of a node that stays on its host.
+// The volume of a node that moves has to be replaced, even if an earlier attempt has created the new volume.
+func (s *LiveState) KeepsDataIn(cluster *topology.Cluster, name string) bool {
+	return slices.ContainsFunc(cluster.Nodes, func(n topology.Node) bool {
+		_, moves := s.MovesFrom(n)
+		stays := !moves && cmp.Or(s.Last.NodeHosts[n.Name], n.Host) == n.Host
+		return stays && cluster.VolumeName(n) == name && s.volumes[ObjectKey{n.Host, name}]
+	})
 }
 
 // VolumeRenewal returns the renewal token for a volume. It is empty if the volume exists or was never

@@ -32,9 +32,14 @@ func DefaultStack(ctx context.Context, root string) string {
 }
 
 // selectedStack returns the stack that PULUMI_STACK or `pulumi stack select` has selected, or "" if there is
-// none. The name does not include an organization or a project.
+// none. If PULUMI_STACK may refer to another organization or project, its value is returned in full, so that
+// it is not mistaken for this project's stack of the same name.
 func selectedStack(ctx context.Context, root string) string {
-	name := cmp.Or(os.Getenv(StackVariable), readSelection(ctx, root))
+	if name := os.Getenv(StackVariable); name != "" {
+		// A self-managed backend has only one organization, which is called "organization".
+		return strings.TrimPrefix(name, "organization/"+Read(root).Name+"/")
+	}
+	name := readSelection(ctx, root)
 	return name[strings.LastIndex(name, "/")+1:]
 }
 

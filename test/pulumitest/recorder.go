@@ -41,6 +41,8 @@ type Resource struct {
 	IgnoreChanges []string
 	// BeforeCreate and OnError list the names of the resource's hooks.
 	BeforeCreate, OnError []string
+	// CreatesFirst is true if the program forbids Pulumi to delete the resource before it creates a replacement.
+	CreatesFirst bool
 }
 
 // Recorder is a mock Pulumi engine. It creates every resource immediately, and records it.
@@ -71,6 +73,7 @@ func (r *Recorder) NewResource(args pulumi.MockResourceArgs) (string, resource.P
 		res.IgnoreChanges = rpc.GetIgnoreChanges()
 		res.BeforeCreate = rpc.GetHooks().GetBeforeCreate()
 		res.OnError = rpc.GetHooks().GetOnError()
+		res.CreatesFirst = rpc.GetDeleteBeforeReplaceDefined() && !rpc.GetDeleteBeforeReplace()
 		if reference := rpc.GetProvider(); reference != "" {
 			// A provider reference consists of the provider's URN and its ID.
 			res.Provider = nameOf(reference[:strings.LastIndex(reference, "::")])

@@ -69,6 +69,7 @@ type consumerRun struct {
 	pool          *handlerPool
 	subscriptions sync.WaitGroup // the goroutines that serve subscriptions
 	unanswered    atomic.Int32   // the basic.consume calls that are waiting for a response
+	probed        atomic.Int32   // how many of those calls follow a successful probe
 
 	mu       sync.Mutex
 	turns    map[string]chan struct{} // a semaphore for each node; see awaitTurn

@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -20,6 +21,8 @@ const (
 	promptResponse = 100 * time.Millisecond
 	// recheckDelay is the initial delay between two checks of the leader.
 	recheckDelay = 200 * time.Millisecond
+	// quickRounds is the number of rounds of checks that are made without a delay. They outlast an election.
+	quickRounds = 3
 )
 
 // watch starts a failover unless stop is called within the timeout. It does not interrupt the operation. The
@@ -49,6 +52,10 @@ func (c *Consumer) watch(sub *subscription, operation string, timeout, silence t
 // failOver retires a subscription as soon as the queue responds promptly on a new connection, unless ctx is
 // done first. The new connection replaces the subscription's connection, unless that has received a response
 // within the duration silence. A subscription to a stream is retired without this check.
+//
+// A prompt response from the subscription's own node shows that the consumer is not waiting for a busy
+// leader, but that node may be isolated. The consumer then prefers any other node, even a node that is still
+// waiting for an election.
 func (c *Consumer) failOver(ctx context.Context, sub *subscription, cause error, silence time.Duration) {
 	if sub.isStream {
 		sub.Conn.ReportSilence(cause, silence)
@@ -67,6 +74,9 @@ func (c *Consumer) failOver(ctx context.Context, sub *subscription, cause error,
 				_ = sleep(ctx, recheckDelay)
 				prompt = c.respondsPromptly(ctx, conn)
 			}
+			if prompt {
+				conn = connector.avoidNode(ctx, connector.nodeKey(sub.Conn), conn, attempt)
+			}
 			if prompt && ctx.Err() == nil {
 				replaced := connector.replaceSilent(sub.Conn, conn, cause, silence)
 				sub.retire(cause)
@@ -78,8 +88,8 @@ func (c *Consumer) failOver(ctx context.Context, sub *subscription, cause error,
 			wasBusy = true
 			_ = conn.Close(ctx)
 		}
-		if rounds := (attempt + 1) / connector.roundSize(); rounds > 0 {
-			_ = sleep(ctx, retry.equalJitter(rounds-1))
+		if rounds := (attempt + 1) / connector.roundSize(); rounds >= quickRounds {
+			_ = sleep(ctx, retry.equalJitter(rounds-quickRounds))
 		}
 	}
 }
@@ -98,7 +108,43 @@ func (c *Consumer) respondsPromptly(ctx context.Context, conn *transport.Conn) b
 	began := time.Now()
 	_, err = c.declarePassive(ctx, ch, "inspect")
 	answered := err == nil || isChannelException(err)
-	return answered && time.Since(began) < conn.Latency.Last()+promptResponse
+	return answered && isPrompt(conn, time.Since(began))
+}
+
+// isPrompt reports whether a passive declaration was too fast to have waited for a busy leader.
+func isPrompt(conn *transport.Conn, took time.Duration) bool {
+	return took < conn.Latency.Last()+promptResponse
+}
+
+// nodeKey identifies the node of a connection. It returns an empty string if the node reports no name and
+// there is only one endpoint, which may be a load balancer.
+func (c *connector) nodeKey(conn *transport.Conn) string {
+	if len(c.endpoints) == 1 {
+		return nodeName(conn)
+	}
+	return cmp.Or(nodeName(conn), conn.Endpoint.String())
+}
+
+// avoidNode returns conn, which dialAlternative opened in the given attempt, unless it leads to node and the
+// rest of a round finds another node. In that case, it closes conn and returns the new connection.
+func (c *connector) avoidNode(
+	ctx context.Context, node string, conn *transport.Conn, attempt int,
+) *transport.Conn {
+	if node == "" || c.nodeKey(conn) != node {
+		return conn
+	}
+	for i := 1; i < c.roundSize(); i++ {
+		other, err := c.dialAlternative(ctx, attempt+i)
+		if err != nil {
+			continue
+		}
+		if c.nodeKey(other) != node {
+			_ = conn.Close(ctx)
+			return other
+		}
+		_ = other.Close(ctx)
+	}
+	return conn
 }
 
 // dialAlternative opens an additional connection. Successive attempts use successive endpoints, starting with

@@ -57,13 +57,6 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 		if sub.timeUntilIdle(pause) > 0 {
 			continue
 		}
-		// RabbitMQ closes the connection if a basic.get takes 5 s longer than net_ticktime, so do not probe a
-		// queue that is known to be slow.
-		if sub.queueLatency > c.opener.silenceTimeout && c.queueLatency.Recent() > 0 {
-			_ = sleep(sub.active, c.cfg.probeIdle)
-			busySince = time.Now()
-			continue
-		}
 		if sub.Conn.IsBlocked() || sub.probeChannel == nil && sub.Conn.IsFull() {
 			sub.markActive() // postpone the probe
 			continue
@@ -73,6 +66,9 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 		if !c.finishProbe(sub, err) {
 			c.abandonProbe(ctx, sub)
 			sub.markActive()
+			idleProbes = 0
+			lastActivity = sub.lastActivity.Load()
+			busySince = time.Now()
 			continue
 		}
 
@@ -100,12 +96,18 @@ func (c *Consumer) finishProbe(sub *subscription, err error) (succeeded bool) {
 		return err == nil
 	case err == nil:
 		c.probeTimeouts.Store(0)
+		sub.leaderMisses = 0
 	case errors.Is(err, errProbePostponed), errors.Is(err, amqp.ErrChannelMax):
 	case errors.Is(err, errNoLeader):
 		sub.probePending.Store(false)
-		ctx, cancel := context.WithTimeout(sub.active, stableAfter)
+		sub.Conn.ReportSilence(err, c.cfg.probeIdle)
+		sub.retire(err)
+	case errors.Is(err, errSilentLeader):
+		sub.probePending.Store(false)
+		ctx, cancel := context.WithTimeout(sub.active, stableAfter<<min(sub.leaderMisses, maxProbeDoublings))
 		defer cancel()
 		c.failOver(ctx, sub, err, c.cfg.probeIdle)
+		sub.leaderMisses++
 		sub.steadyFlow.Store(true) // if the subscription was kept, check the leader again
 	default:
 		sub.retire(err)
@@ -148,12 +150,18 @@ func (c *Consumer) probeOnce(
 		return amqp.Delivery{}, false, err
 	}
 	remaining := timeout
-	// Check the leader only for the first probe after a steady flow of deliveries has stopped, and only if the
-	// RabbitMQ user may declare the queue passively.
-	if sub.steadyFlow.Swap(false) && !c.passiveRefused.Load() {
+	// RabbitMQ closes the connection if a basic.get takes 5 s longer than net_ticktime, so only check the
+	// leader of a queue that is known to be slow.
+	slow := sub.queueLatency > c.opener.silenceTimeout && c.queueLatency.Recent() > 0
+	// Otherwise, check the leader only for the first probe after a steady flow of deliveries has stopped. The
+	// RabbitMQ user must be allowed to declare the queue passively.
+	if (sub.steadyFlow.Swap(false) || slow) && !c.passiveRefused.Load() {
 		stop := c.watch(sub, "inspect "+c.queue, sub.extend(timeout), timeout)
 		err := c.checkLeader(ctx, sub)
 		stop()
+		if slow && errors.Is(err, errSilentLeader) {
+			err = errProbePostponed
+		}
 		if err != nil {
 			return amqp.Delivery{}, false, err
 		}
@@ -163,7 +171,7 @@ func (c *Consumer) probeOnce(
 		remaining = max(timeout-c.cfg.probeIdle, timeout/2)
 	}
 	sub.probeChannel.Protect()
-	if sub.active.Err() != nil {
+	if slow || sub.active.Err() != nil {
 		return amqp.Delivery{}, false, errProbePostponed
 	}
 	stop := c.watch(sub, "probe "+c.queue, sub.extend(remaining), timeout)
@@ -182,11 +190,13 @@ const (
 
 var (
 	errNoLeader       = errors.New("the node cannot reach the leader of the queue")
+	errSilentLeader   = errors.New("the leader of the queue does not respond to the node")
 	errProbePostponed = errors.New("the probe was postponed")
 )
 
 // checkLeader checks whether the node can reach the queue's leader. It returns nil if the first attempt
-// succeeds, and errProbePostponed if a later attempt succeeds or deliveries resume.
+// succeeds, and errProbePostponed if a later attempt succeeds or deliveries resume. Otherwise it returns
+// errNoLeader if the node no longer waits for a leader, and errSilentLeader if the leader may only be busy.
 //
 // When a steady flow of deliveries stops, the leader may have been partitioned. The subscription would
 // resume automatically with the next leader. However, if a basic.get is waiting for the old leader, the
@@ -194,8 +204,11 @@ var (
 // declaration is safe, because it simply reports zero consumers if the leader does not respond.
 func (c *Consumer) checkLeader(ctx context.Context, sub *subscription) error {
 	ch := sub.probeChannel
+	var took time.Duration
 	for attempt := range maxLeaderChecks {
+		began := time.Now()
 		q, err := c.declarePassive(ctx, ch, "inspect")
+		took = time.Since(began)
 		var reply *amqp.Error
 		switch {
 		// Older brokers require the configure permission even for a passive declaration.
@@ -213,7 +226,10 @@ func (c *Consumer) checkLeader(ctx context.Context, sub *subscription) error {
 			break
 		}
 	}
-	return errNoLeader
+	if isPrompt(sub.Conn, took) {
+		return errNoLeader
+	}
+	return errSilentLeader
 }
 
 // declarePassive declares the queue passively and returns its state. operation describes the call in error
@@ -251,7 +267,7 @@ func (c *Consumer) mayProbe() bool {
 }
 
 // probeBeforeSubscribing waits until the queue has responded to a probe. It is used when the previous
-// basic.consume was lost without a response.
+// basic.consume is overdue, or was lost without a response.
 //
 // A quorum queue without a majority stores every basic.consume and applies them all once the majority is
 // back. If the broker has given up on them by then, it passes the same messages from one dead consumer to the

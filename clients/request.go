@@ -382,7 +382,8 @@ func (r *Requester) awaitConfirm(req *request, confirmation *amqp.DeferredConfir
 	began := time.Now()
 	for {
 		timeout := r.opener.connector.scaleTimeout(r.opener.silenceTimeout, int(r.confirmTimeouts.Load()))
-		timeout = max(timeout, transport.LatencyFactor*r.confirmLatency.Last())
+		remembered := min(transport.LatencyFactor*r.confirmLatency.Last(), oldLatencyLimit*r.opener.silenceTimeout)
+		timeout = r.confirmLatency.Extend(max(timeout, remembered))
 		var timeoutC <-chan time.Time // stays nil while the broker has blocked the connection
 		blocking, changed := ch.Conn.Blocking()
 		if !blocking.Active && !overdue {

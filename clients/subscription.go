@@ -34,6 +34,7 @@ type subscription struct {
 
 	probeChannel *transport.Channel // the channel for probes, or nil
 	probePending atomic.Bool        // whether a probe is in progress or has failed
+	leaderMisses int                // probes that ended with errSilentLeader since the last successful probe
 	queueLatency time.Duration      // how long the queue took to answer the latest basic.consume or basic.get
 
 	unsettled    atomic.Int64        // deliveries that have not been acknowledged or rejected yet
@@ -56,6 +57,13 @@ func (sub *subscription) retire(cause error) {
 	}
 	sub.responsive.Store(false)
 	sub.deactivate(cause)
+}
+
+// holdsMessages reports whether a delivery is being processed, or has to be returned during the shutdown.
+func (sub *subscription) holdsMessages() bool {
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	return sub.unsettled.Load() > 0 || len(sub.unhandled) > 0
 }
 
 // awaitSettled waits until every delivery has been settled, the channel has ended, or stop is closed.

@@ -66,7 +66,7 @@ func (c *Consumer) serve(run *consumerRun, sub *subscription, timeout time.Durat
 	var supervisor sync.WaitGroup
 	defer supervisor.Wait()
 	supervisor.Go(func() {
-		c.supervise(sub, cancelProbe)
+		c.supervise(run, sub, cancelProbe)
 		cancelProbe()
 		if !sub.IsClosed() { // calls on a closed channel return by themselves, with the broker's exception
 			cancel(errStoppedWaiting)
@@ -97,7 +97,7 @@ var errStoppedWaiting = fmt.Errorf("the consumer stopped waiting for the broker:
 
 // supervise retires a subscription whose channel or connection has ended. It returns when the subscription
 // should stop waiting for the broker: the channel has ended, or the shutdown has timed out.
-func (c *Consumer) supervise(sub *subscription, cancelProbe func()) {
+func (c *Consumer) supervise(run *consumerRun, sub *subscription, cancelProbe func()) {
 	select {
 	case <-sub.Done():
 		sub.retire(sub.Cause())
@@ -118,27 +118,39 @@ func (c *Consumer) supervise(sub *subscription, cancelProbe func()) {
 	case <-time.After(timeout):
 	}
 	cancelProbe()
-	if !sub.responsive.Load() && sub.unsettled.Load() == 0 {
+	// A queue that answers a probe but not basic.consume is only slow, and will still assign messages.
+	if !sub.responsive.Load() && sub.unsettled.Load() == 0 && run.probed.Load() == 0 {
 		return
 	}
+	expired := time.After(c.cfg.shutdownTimeout + closeTimeout - timeout)
 	select {
 	case <-sub.Done():
-	case <-time.After(c.cfg.shutdownTimeout + closeTimeout - timeout):
+		return
+	case <-expired:
+		return
+	case <-sub.Conn.Heartbeats().Done():
+	}
+	// The node is probably frozen, so keep waiting only if that can prevent failed deliveries.
+	if sub.holdsMessages() {
+		select {
+		case <-sub.Done():
+		case <-expired:
+		}
 	}
 }
 
 // awaitTurn waits until no earlier subscription is waiting for the queue on the same node. A second attempt
 // there would not be faster, and if the queue has no majority, each attempt can become a dead consumer (see
 // probeBeforeSubscribing). If the wait takes longer than timeout, sub is retired, so that the next node is
-// tried. The caller must call release when its attempt has ended.
+// tried. The caller must call release when its attempt has ended. The turn also ends if heartbeats stop,
+// because a new connection to the node may still work.
 func (c *Consumer) awaitTurn(
 	run *consumerRun, sub *subscription, timeout time.Duration,
 ) (release func(), err error) {
-	node := nodeName(sub.Conn)
-	if node == "" && len(c.opener.connector.endpoints) == 1 {
-		return func() {}, nil // the endpoint may be a load balancer, so the node is unknown
+	node := c.opener.connector.nodeKey(sub.Conn)
+	if node == "" {
+		return func() {}, nil
 	}
-	node = cmp.Or(node, sub.Conn.Endpoint.String())
 	run.mu.Lock()
 	if run.turns[node] == nil {
 		run.turns[node] = make(chan struct{}, 1)
@@ -150,7 +162,9 @@ func (c *Consumer) awaitTurn(
 	defer stop()
 	select {
 	case turn <- struct{}{}:
-		return func() { <-turn }, nil
+		held, endTurn := context.WithCancel(sub.Conn.Heartbeats())
+		context.AfterFunc(held, func() { <-turn })
+		return endTurn, nil
 	case <-sub.active.Done():
 		return nil, context.Cause(sub.active)
 	}
@@ -166,11 +180,13 @@ func (c *Consumer) subscribe(
 		return nil, err
 	}
 	defer release()
-	if c.subscribePending.Load() && c.mayProbe() {
+	if (run.unanswered.Load() > 0 || c.subscribePending.Load()) && c.mayProbe() {
 		timeout = max(timeout, c.opener.silenceTimeout)
 		if err := c.probeBeforeSubscribing(ctx, sub, run.pool, timeout); err != nil {
 			return nil, err
 		}
+		run.probed.Add(1)
+		defer run.probed.Add(-1)
 	}
 	if err := cmp.Or(sub.Cause(), context.Cause(sub.active)); err != nil {
 		return nil, err

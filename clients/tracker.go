@@ -57,6 +57,8 @@ type confirmTracker struct {
 	stalls           int                 // consecutive sessions that ended with overdue confirms
 	smoothedLatency  time.Duration       // the moving average of the confirm latency; initially 0
 	peakLatency      time.Duration       // the decaying maximum of the confirm latency
+	lastLatency      time.Duration       // the latency of the latest confirm
+	lastConfirmAt    time.Time           // when the latest confirm arrived
 	handshakeLatency time.Duration       // the response time during a recent handshake, or 0
 	firstAttempts    map[destination]int // attempts to get a first confirm, by destination
 	nacks            nackStreaks         // decides when repeated nacks require a new session
@@ -202,7 +204,7 @@ func (t *confirmTracker) confirm(m *pendingMessage, acked bool, returnErr error,
 	t.gotConfirm = true
 	t.stalls = 0
 	t.lastProgress = now
-	t.recordLatency(now.Sub(m.sentAt))
+	t.recordLatency(now.Sub(m.sentAt), now)
 	t.markProven(m.destination)
 	t.clearSuspect(m)
 	if acked {

@@ -160,7 +160,8 @@ func (t *confirmTracker) firstConfirmTimeout(limit time.Duration) time.Duration 
 
 // recordLatency updates the moving average and the decaying peak of the confirm latency. Each new latency
 // has a weight of one eighth in the average, and the peak decays by one eighth each time.
-func (t *confirmTracker) recordLatency(latency time.Duration) {
+func (t *confirmTracker) recordLatency(latency time.Duration, now time.Time) {
+	t.lastLatency, t.lastConfirmAt = latency, now
 	if t.smoothedLatency == 0 {
 		t.smoothedLatency = max(latency, 1)
 	}
@@ -168,13 +169,21 @@ func (t *confirmTracker) recordLatency(latency time.Duration) {
 	t.peakLatency = max(latency, t.peakLatency-t.peakLatency/8)
 }
 
+// oldLatencyLimit is the largest factor by which an old confirm latency extends the confirm timeout. It is
+// not forgotten entirely, because a client that rarely publishes to a slow broker would time out every time.
+const oldLatencyLimit = 5
+
 // confirmTimeout returns how long the producer waits without receiving any confirm. It is longer than the
 // configured timeout if previous sessions timed out. If recent confirms were slow, it is at least twice
-// their peak latency. Until a session has received a confirm, the timeout also allows for a slow handshake.
+// their peak latency, but only the latest confirm can extend it beyond oldLatencyLimit, and only for a while.
+// Until a session has received a confirm, the timeout also allows for a slow handshake.
 func (t *confirmTracker) confirmTimeout() time.Duration {
 	timeout := t.scaleTimeout(t.cfg.confirmTimeout, t.stalls)
 	if !t.gotConfirm {
 		timeout = max(timeout, transport.LatencyFactor*t.handshakeLatency)
 	}
-	return max(timeout, 2*t.peakLatency)
+	if t.lastProgress.Sub(t.lastConfirmAt) < transport.LatencyLifetime*t.lastLatency {
+		timeout = max(timeout, 2*t.lastLatency)
+	}
+	return max(timeout, min(2*t.peakLatency, oldLatencyLimit*t.cfg.confirmTimeout))
 }

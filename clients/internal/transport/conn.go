@@ -46,6 +46,8 @@ type Conn struct {
 	markRetired  context.CancelCauseFunc
 	aborted      context.Context // cancelled when the socket is closed
 	markAborted  context.CancelFunc
+	heartbeats   context.Context // see Heartbeats
+	markSilent   context.CancelFunc
 	// listeners tracks the goroutines that receive amqp091-go's close and blocked notifications.
 	listeners sync.WaitGroup
 
@@ -73,6 +75,7 @@ func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.retired, c.markRetired = context.WithCancelCause(context.Background())
 	c.aborted, c.markAborted = context.WithCancel(context.Background())
+	c.heartbeats, c.markSilent = context.WithCancel(context.Background())
 	s.owner.Store(c)
 	// amqp091-go drops a notification that is not received within 5 s. These listeners never block, and their
 	// buffers are larger than the number of notifications that a broker sends in that time.

@@ -8,8 +8,8 @@ import (
 const (
 	// LatencyFactor is how many times longer than the previous response the next response may take.
 	LatencyFactor = 4
-	// latencyLifetime is how long a response time counts as recent, as a multiple of that response time.
-	latencyLifetime = 10
+	// LatencyLifetime is how long a response time counts as recent, as a multiple of that response time.
+	LatencyLifetime = 10
 )
 
 // Latency remembers how long the broker's latest response took. The zero value is ready to use. It is safe
@@ -32,7 +32,7 @@ func (l *Latency) Last() time.Duration { return time.Duration(l.last.Load()) }
 // not delay the detection of a failure.
 func (l *Latency) Recent() time.Duration {
 	last := l.Last()
-	if l.recordedAt.Since() > latencyLifetime*last {
+	if l.recordedAt.Since() > LatencyLifetime*last {
 		return 0
 	}
 	return last

@@ -18,6 +18,10 @@ const heartbeatGrace = time.Minute
 
 var errNoHeartbeat = errors.New("connection lost: no heartbeat was received")
 
+// Heartbeats returns a context that is cancelled when heartbeats are missing, even if the connection has
+// already been retired for another reason.
+func (c *Conn) Heartbeats() context.Context { return c.heartbeats }
+
 // Protect keeps the channel working until it is closed, even if its connection is retired. Call it before
 // asking a queue for messages. The caller should finish its work and close the channel when the connection
 // is done.

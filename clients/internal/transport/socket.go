@@ -62,6 +62,7 @@ func (s *socket) Read(p []byte) (int, error) {
 		return n, err
 	}
 	owner.retire(errNoHeartbeat)
+	owner.markSilent()
 	if owner.isAborted() {
 		return n, err
 	}

@@ -99,10 +99,10 @@ func printDeadLetterHint(ctx context.Context, out io.Writer, c *cluster.Cluster,
 
 // healLeftoverFaults undoes the faults that a killed `warren verify` left behind, and waits for the cluster
 // to recover. A failure to heal or recover is only printed, because the diagnoses that follow describe what
-// is still wrong. The function returns an error only if ctx is canceled, or if it cannot lock the stack. The
-// lock keeps it from healing the faults of a `warren verify` that is still running.
+// is still wrong. The function returns an error only if ctx is canceled, or if a `warren verify` is still
+// running and keeps the stack locked.
 func healLeftoverFaults(ctx context.Context, c *cluster.Cluster, out io.Writer) error {
-	if err := c.DisruptionLock().Acquire(ctx, "`warren doctor --heal`", progress.To(out)); err != nil {
+	if err := c.DisruptionLock().AcquireToHeal(ctx, "`warren doctor --heal`", progress.To(out)); err != nil {
 		return err
 	}
 	defer c.DisruptionLock().Release()
@@ -113,6 +113,7 @@ func healLeftoverFaults(ctx context.Context, c *cluster.Cluster, out io.Writer) 
 		fmt.Fprintln(out, "Could not heal all leftover faults:", err)
 		return context.Cause(ctx)
 	}
+	c.DisruptionLock().Release() // The cluster may need another command in order to recover.
 	waitHealthy := func(ctx context.Context) error { return doctor.WaitHealthy(ctx, c) }
 	if err := wait.WithTimeout(ctx, recoveryTimeout, waitHealthy); err != nil {
 		fmt.Fprintln(out, "Healed the leftover faults, but the cluster has not recovered yet.")

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/infra/deploy"
+	"warren/internal/disruption"
 	"warren/internal/progress"
 	"warren/internal/project"
 	"warren/operate/cluster"
@@ -163,7 +164,7 @@ func (o *options) openForFaults(ctx context.Context) (*cluster.Cluster, error) {
 			"faults, which disrupts all clients and puts %s at risk. To allow that, set `warren:protect: false` in "+
 			"Pulumi.%[1]s.yaml and run `warren up --stack %[1]s`", c.Stack(), c.DescribeMessages(ctx))
 	}
-	err = c.DisruptionLock().Acquire(ctx, "`warren verify` or `warren soak`", progress.To(os.Stderr))
+	err = c.DisruptionLock().Acquire(ctx, disruption.FaultTest, progress.To(os.Stderr))
 	if err != nil {
 		c.Close()
 		return nil, err

@@ -51,11 +51,13 @@ func (d *deployment) newGuard(docker *engine.Client, containerName string) *disr
 	}
 }
 
-// lockForScaleIn acquires the lock if the reconcile job is going to remove a running node from the cluster.
+// lockForScaleIn acquires the lock if the reconcile job is going to remove a node that may be running by
+// then. A node that was down when the deployment began may only have been pausing for a backup.
 func (d *deployment) lockForScaleIn(ctx *pulumi.Context) error {
 	isLeaving := func(observed plan.Node) bool {
 		isSame := func(n topology.Node) bool { return n.NodeName() == string(observed.Name) }
-		return observed.Running() && !slices.ContainsFunc(d.Topology.Nodes, isSame)
+		mayRun := observed.Running() || observed.HasContainer.Is(true)
+		return mayRun && !slices.ContainsFunc(d.Topology.Nodes, isSame)
 	}
 	if ctx.DryRun() || !slices.ContainsFunc(d.Live.Observed.Nodes, isLeaving) {
 		return nil

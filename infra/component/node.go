@@ -150,14 +150,14 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 		oldEngine = docker
 	}
 	containerName := cluster.ContainerName(a.node)
+	nodeGuard := a.newGuard(oldEngine, containerName)
+	defer nodeGuard.Close()
 	if old, err := oldEngine.Inspect(ctx, containerName); !cerrdefs.IsNotFound(err) {
 		var guard observe.Guard
 		if err != nil || !a.isRepair(old.State.Status) {
 			if err := a.acquireLock(pulumiCtx); err != nil {
 				return fmt.Errorf("%s was not restarted: %w", a.node.Name, err)
 			}
-			nodeGuard := a.newGuard(oldEngine, containerName)
-			defer nodeGuard.Close()
 			guard = nodeGuard
 		}
 		if err := a.Live.AwaitSafeToStop(ctx, a.Engines, cluster, a.group, a.node, guard); err != nil {
@@ -168,6 +168,9 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 	// The old join job must not act on the node while it is being replaced.
 	if _, err := stopContainer(ctx, oldEngine, cluster.JoinJobName(a.node), cluster.Stack, a.Owner); err != nil {
 		return err
+	}
+	if err := nodeGuard.Renew(ctx); err != nil {
+		return fmt.Errorf("%s was not restarted: %w. Run `pulumi up` again; it resumes from here", a.node.Name, err)
 	}
 	if moves {
 		if err := a.stopForMove(ctx, oldEngine); err != nil {

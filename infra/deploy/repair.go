@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 
 	"warren/infra/preflight"
-	"warren/internal/disruption"
 	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/topology"
@@ -106,6 +106,14 @@ func (st state) isOrphan(id string, labels map[string]string) bool {
 	return !known && !preflight.IsForeign(labels, st.lastDeployment().Owner)
 }
 
+// isAdoptableNode reports whether an orphan is a running node that [Stack.adoptMissing] adds to the state.
+// Such a node is kept, because the cluster may not be able to spare it. Its container is complete, as a
+// container is only started after its creation has finished.
+func isAdoptableNode(last preflight.LastDeployment, c container.Summary) bool {
+	return last.Deployed && c.State == container.StateRunning &&
+		c.Labels[topology.LabelRole] == topology.RoleNode && c.Labels[topology.LabelInputs] != ""
+}
+
 // removeOrphans removes the containers and networks that a killed run had started to create. That loses no
 // data. Volumes are kept, because they contain data, and because creating a volume that already exists
 // succeeds. removeOrphans returns the names of the hosts that it could not reach.
@@ -130,24 +138,19 @@ func (s *Stack) removeOrphans(ctx context.Context, st state) (unreachable []stri
 
 // removeOrphansFrom removes the orphans on one engine.
 func (s *Stack) removeOrphansFrom(ctx context.Context, docker *engine.Client, st state) error {
-	lock := disruption.New(s.name, engine.Group{docker})
-	defer lock.Release()
 	for _, name := range st.pendingCreates(containerType) {
 		matches, err := docker.Containers(ctx, s.nameFilter(name))
 		if err != nil {
 			return err
 		}
 		for _, c := range matches {
-			if !st.isOrphan(c.ID, c.Labels) {
+			if !st.isOrphan(c.ID, c.Labels) || isAdoptableNode(st.lastDeployment(), c) {
 				continue
 			}
 			s.reportOrphan("container", name)
 			// A healthy node is stopped gracefully, so that it transfers leadership of its queues first.
 			isHealthy := strings.Contains(c.Status, "(healthy)")
 			if isHealthy && c.Labels[topology.LabelRole] == topology.RoleNode {
-				if err := lock.Acquire(ctx, "a deployment", s.progress); err != nil {
-					return err
-				}
 				if err := docker.Stop(ctx, c.ID); err != nil {
 					return err
 				}

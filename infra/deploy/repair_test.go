@@ -5,12 +5,15 @@ import (
 	"net/http"
 	"testing"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/infra/preflight"
 	"warren/internal/engine"
 	"warren/test/enginetest"
+	"warren/topology"
 )
 
 // interruptedState is the state after a killed run. It records the owner ID "0123", and one network with
@@ -146,4 +149,17 @@ func TestNothingIsRemovedIfNothingWasCreated(t *testing.T) {
 	docker := &fakeEngine{}
 	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), mustParseState(t, interruptedState)))
 	assert.Empty(t, docker.events)
+}
+
+func TestARunningNodeOfADeployedClusterIsKeptForAdoption(t *testing.T) {
+	node := container.Summary{
+		State:  container.StateRunning,
+		Labels: map[string]string{topology.LabelRole: topology.RoleNode, topology.LabelInputs: "digests"},
+	}
+	deployed := preflight.LastDeployment{Deployed: true}
+	assert.True(t, isAdoptableNode(deployed, node))
+	assert.False(t, isAdoptableNode(preflight.LastDeployment{}, node))
+
+	node.State = container.StateCreated
+	assert.False(t, isAdoptableNode(deployed, node), "its files may not have been uploaded")
 }

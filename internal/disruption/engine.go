@@ -94,6 +94,38 @@ func (e *engineLock) stackContainers(ctx context.Context) ([]container.Summary, 
 	return e.docker.Containers(ctx, engine.OfStack(e.stack))
 }
 
+// checkNoReconcileJob returns a [HeldError] while a reconcile job is running. That job removes nodes from the
+// cluster under the lock of its deployment, but goes on if the deployment is killed.
+func (e *engineLock) checkNoReconcileJob(ctx context.Context) error {
+	containers, err := e.stackContainers(ctx)
+	if err != nil {
+		return err
+	}
+	for _, c := range containers {
+		if c.Labels[topology.LabelRole] == topology.RoleReconcileJob && c.State == container.StateRunning {
+			return HeldError{fmt.Sprintf("the reconcile job of a deployment (container %.12s)", c.ID)}
+		}
+	}
+	return nil
+}
+
+// checkStillUnlocked returns a [HeldError] if another command has locked an engine that this one could not
+// lock, for example because disk space has been freed. That command may not take the lock inside the cluster.
+func (e *engineLock) checkStillUnlocked(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
+	defer cancel()
+	other, err := e.docker.Inspect(ctx, topology.LockName(e.stack))
+	switch {
+	case cerrdefs.IsNotFound(err):
+		return nil
+	case err != nil:
+		return err
+	case other.State.Running && other.Config.Labels[topology.LabelRole] == topology.RoleLock:
+		return HeldError{other.Config.Labels[topology.LabelHolder]}
+	}
+	return nil
+}
+
 // startContainer creates and starts the lock's container.
 func (e *engineLock) startContainer(ctx context.Context) (*lease, error) {
 	containers, err := e.stackContainers(ctx)
@@ -183,7 +215,7 @@ func (e *engineLock) examineHolder(ctx context.Context) HeldError {
 	name := topology.LockName(e.stack)
 	other, err := e.docker.Inspect(ctx, name)
 	if err != nil {
-		return HeldError{"another command"} // The container is just being created or removed.
+		return HeldError{unknownHolder} // The container is just being created or removed.
 	}
 	if other.Config.Labels[topology.LabelRole] != topology.RoleLock {
 		return HeldError{"the container " + name + ", which Warren did not create"}
@@ -193,6 +225,8 @@ func (e *engineLock) examineHolder(ctx context.Context) HeldError {
 		// The command may have been killed before it started the container. Starting the container lets its lease
 		// expire, and does no harm if the command is alive.
 		_ = e.docker.Start(ctx, other.ID)
+	case container.StatePaused: // A lease cannot expire while its container is paused.
+		_, _ = e.docker.ContainerUnpause(ctx, other.ID, client.ContainerUnpauseOptions{})
 	case container.StateExited, container.StateDead:
 		_ = e.docker.Remove(ctx, other.ID)
 	}

@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-
-	"github.com/moby/moby/api/types/container"
+	"slices"
 
 	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/internal/rabbitmq/erlang"
-	"warren/topology"
 )
 
 // errNotAcquired means that a command tried to stop a node without having acquired the lock.
@@ -27,6 +25,9 @@ type Guard struct {
 	// MissesEngines is true if the stack has nodes on engines that were not passed to [New].
 	MissesEngines bool
 
+	// leases contains the leases under which the last check passed. running is the result of that check.
+	leases  []*lease
+	running bool
 	// unlockCluster releases the lock inside the cluster. It is nil unless that lock is held.
 	unlockCluster func()
 	// reported is the last holder of the lock inside the cluster that was reported as progress.
@@ -46,23 +47,25 @@ func (g *Guard) Exclusively(
 		}
 	}()
 
-	leases, err := g.Lock.leases(ctx)
+	leases, err := g.Lock.leases()
 	if err != nil {
 		return err
 	}
+	var inCluster *lease
 	var clusterErr error
 	if g.MissesEngines || len(leases) < len(g.Lock.engines) {
-		var inCluster *lease
 		inCluster, clusterErr = g.lockCluster(ctx)
 		if errors.As(clusterErr, &HeldError{}) {
 			return clusterErr
 		}
-		if clusterErr == nil {
-			leases = append(leases, inCluster)
-		}
 	}
 
+	rivalErr := g.Lock.checkNoRival(ctx)
 	running, err := check(ctx)
+	// A rival does not delay the stop of a node that is down, because it may be waiting for that node's repair.
+	if rivalErr != nil && running {
+		return rivalErr
+	}
 	if err != nil {
 		return err
 	}
@@ -70,7 +73,22 @@ func (g *Guard) Exclusively(
 	if clusterErr != nil && running {
 		return fmt.Errorf("taking the lock inside the cluster: %w", clusterErr)
 	}
-	return parallel.Each(leases, func(l *lease) error {
+	if inCluster != nil && running {
+		leases = append(leases, inCluster)
+	}
+	g.leases, g.running = leases, running
+	return g.Renew(ctx)
+}
+
+// Renew returns nil if this command has held the lock ever since the last check that passed, or if no check
+// was needed. Call it immediately before stopping the node, because the process may have been suspended.
+func (g *Guard) Renew(ctx context.Context) error {
+	if g.running {
+		if err := g.Lock.checkNoRival(ctx); err != nil {
+			return err
+		}
+	}
+	return parallel.Each(g.leases, func(l *lease) error {
 		_, err := l.renew()
 		return err
 	})
@@ -128,10 +146,7 @@ func (g *Guard) lockCluster(ctx context.Context) (*lease, error) {
 }
 
 // leases returns the leases of the engines that are locked.
-//
-// It returns a [HeldError] while a reconcile job is running. That job removes nodes from the cluster under
-// the lock of its deployment, but goes on if the deployment is killed.
-func (l *Lock) leases(ctx context.Context) ([]*lease, error) {
+func (l *Lock) leases() ([]*lease, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.parts == nil {
@@ -142,19 +157,31 @@ func (l *Lock) leases(ctx context.Context) ([]*lease, error) {
 	for _, part := range l.parts {
 		held, err := part.current()
 		results = append(results, err)
-		if err != nil {
-			continue
-		}
-		leases = append(leases, held)
-		containers, err := part.stackContainers(ctx)
-		if err != nil {
-			return nil, err
-		}
-		for _, c := range containers {
-			if c.Labels[topology.LabelRole] == topology.RoleReconcileJob && c.State == container.StateRunning {
-				return nil, HeldError{fmt.Sprintf("the reconcile job of a deployment (container %.12s)", c.ID)}
-			}
+		if err == nil {
+			leases = append(leases, held)
 		}
 	}
 	return leases, checkEnoughEngines(results)
+}
+
+// checkNoRival returns a [HeldError] if something that the leases do not exclude may take a node out of
+// service.
+func (l *Lock) checkNoRival(ctx context.Context) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	// A command that has locked all engines would need any engine that this command has locked.
+	hasEngine := slices.ContainsFunc(l.parts, func(part *engineLock) bool {
+		_, err := part.current()
+		return err == nil
+	})
+	return parallel.Each(l.parts, func(part *engineLock) error {
+		_, err := part.current()
+		switch {
+		case err == nil:
+			return part.checkNoReconcileJob(ctx)
+		case errors.Is(err, errNoLock) && !hasEngine:
+			return part.checkStillUnlocked(ctx)
+		}
+		return nil
+	})
 }

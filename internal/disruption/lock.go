@@ -37,6 +37,12 @@ const (
 	promptTimeout = 10 * time.Second
 )
 
+// FaultTest is the activity of the commands that inject faults.
+const FaultTest = "`warren verify` or `warren soak`"
+
+// unknownHolder describes a holder that is just acquiring or releasing the lock.
+const unknownHolder = "another command"
+
 // HeldError means that another command holds the lock.
 type HeldError struct {
 	// Holder describes that command.
@@ -72,6 +78,23 @@ func New(stack string, engines engine.Group) *Lock {
 // Acquire takes the lock, and waits if another command holds it. It does nothing if this handle already holds
 // the lock. activity describes the caller to other commands, as in "a backup", and must not contain secrets.
 func (l *Lock) Acquire(ctx context.Context, activity string, progress progress.Func) error {
+	return l.acquire(ctx, activity, progress, func(error) bool { return false })
+}
+
+// AcquireToHeal is like [Lock.Acquire], but only waits for a [FaultTest], whose faults must not be healed. If
+// the lock is unavailable for another reason, it returns nil without the lock. The holder may be waiting for
+// the cluster to be healed, or a fault may have powered off the engines.
+func (l *Lock) AcquireToHeal(ctx context.Context, activity string, progress progress.Func) error {
+	return l.acquire(ctx, activity, progress, func(err error) bool {
+		held, _ := errors.AsType[HeldError](err)
+		return ctx.Err() == nil && held.Holder != unknownHolder && !strings.HasPrefix(held.Holder, FaultTest)
+	})
+}
+
+// acquire takes the lock. It returns nil without the lock if canIgnore accepts the error of an attempt.
+func (l *Lock) acquire(
+	ctx context.Context, activity string, progress progress.Func, canIgnore func(error) bool,
+) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.parts != nil {
@@ -84,7 +107,7 @@ func (l *Lock) Acquire(ctx context.Context, activity string, progress progress.F
 	deadline := time.Now().Add(waitTimeout)
 	for {
 		err := l.tryAcquire(ctx)
-		if err == nil {
+		if err == nil || canIgnore(err) {
 			return nil
 		}
 		held, isHeld := errors.AsType[HeldError](err)

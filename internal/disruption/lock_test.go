@@ -80,6 +80,8 @@ func TestTheReconcileJobOfAKilledDeploymentDelaysAStop(t *testing.T) {
 	guard := acquire(t, engineWith(topology.RoleNode, topology.RoleReconcileJob).Client())
 
 	assert.ErrorContains(t, guard.Exclusively(t.Context(), nodeRuns), "locked by the reconcile job")
+	assert.NoError(t, guard.Exclusively(t.Context(), nodeIsDown))
+	assert.NoError(t, guard.Renew(t.Context()))
 }
 
 func TestAForgottenPromptReleasesTheLock(t *testing.T) {
@@ -95,5 +97,62 @@ func TestAForgottenPromptReleasesTheLock(t *testing.T) {
 
 		assert.NoError(t, answerAfter(time.Second))
 		assert.ErrorContains(t, answerAfter(time.Hour), "does not hold the stack's lock")
+	})
+}
+
+func TestACheckDoesNotCountIfTheLockIsLostBeforeTheStop(t *testing.T) {
+	guard := acquire(t, engineWith(topology.RoleNode).Client())
+	require.NoError(t, guard.Exclusively(t.Context(), nodeRuns))
+	require.NoError(t, guard.Renew(t.Context()))
+
+	guard.Lock.Release()
+	require.NoError(t, guard.Lock.Acquire(t.Context(), "a test", nil))
+
+	assert.ErrorContains(t, guard.Renew(t.Context()), "renewing the stack's lock")
+}
+
+// engineLockedBy returns an engine that another command has locked.
+func engineLockedBy(holder string) *enginetest.Fake {
+	fake := engineWith(topology.RoleNode)
+	fake.Handlers["POST /containers/create"] = enginetest.RespondError(http.StatusConflict, "in use")
+	fake.States = []enginetest.State{
+		{Labels: map[string]string{topology.LabelRole: topology.RoleLock, topology.LabelHolder: holder}},
+	}
+	return fake
+}
+
+func TestACommandThatFoundTheDiskFullYieldsToALaterOne(t *testing.T) {
+	fake := engineLockedBy("a backup")
+	fake.Handlers["POST /containers/create"] = enginetest.RespondError(http.StatusInternalServerError,
+		"mkdir: no space left on device")
+
+	assert.ErrorContains(t, acquire(t, fake.Client()).Exclusively(t.Context(), nodeRuns), "locked by a backup")
+}
+
+func TestHealingOnlyWaitsForAFaultTest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		heal := func(fake *enginetest.Fake) error {
+			ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond) // Between two attempts.
+			defer cancel()
+			return disruption.New("dev", fake.Group()).AcquireToHeal(ctx, "a test", nil)
+		}
+
+		assert.NoError(t, heal(engineLockedBy("a deployment (ops@admin1)")))
+		assert.NoError(t, heal(&enginetest.Fake{DialError: errors.New("no route to host")}))
+		assert.ErrorContains(t, heal(engineLockedBy(disruption.FaultTest+" (ops@admin1)")), "warren verify")
+	})
+}
+
+func TestAPausedLockIsUnpausedSoThatItCanExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fake := engineLockedBy("a backup")
+		fake.Handlers["GET /containers/{name}/json"] = enginetest.RespondJSON(`{"Id": "other",
+			"State": {"Status": "paused"}, "Config": {"Labels": {"warren.role": "` + topology.RoleLock + `"}}}`)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond) // Between two attempts.
+		defer cancel()
+		require.Error(t, disruption.New("dev", fake.Group()).Acquire(ctx, "a test", nil))
+
+		assert.Contains(t, fake.Requests(), "POST /containers/other/unpause")
 	})
 }

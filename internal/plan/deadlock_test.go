@@ -356,3 +356,12 @@ func TestRefusalSuggestsTheReplicaWithTheMostMessages(t *testing.T) {
 		assert.NotContains(t, text, "Start RabbitMQ", "rabbit2 is running")
 	})
 }
+
+func TestALeavingNodeIsNotDrainedWhileAnotherNodeIsStopping(t *testing.T) {
+	state, desired := serving(4), desiredStack(plan.ScopeReconcile, 1, 2, 3)
+	require.NotEmpty(t, plan.Plan(*state, desired).Actions)
+
+	nodeOf(state, 2).Stopping = true
+
+	assert.Empty(t, plan.Plan(*state, desired).Actions)
+}

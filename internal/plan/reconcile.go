@@ -193,6 +193,8 @@ func (p *planner) removeFirstLeavingNode(leaving []Node, matches func(Node) bool
 	switch {
 	case node.Stopping && node.Running():
 		p.wait(requires(Stopped, node.Name))
+	case node.State == Serving && len(PendingStops(p.State, node.Name)) > 0:
+		p.wait(PendingStops(p.State, node.Name)...)
 	case node.State == Serving:
 		p.try(p.drainLeaving(node.Name))
 	case node.State == Maintenance:

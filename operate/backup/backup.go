@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -169,6 +171,9 @@ const (
 	// restartLockTimeout is how long a backup keeps the stack locked while a node starts again. A node that
 	// takes longer may need a repair. No other node can be stopped in any case until the node is back.
 	restartLockTimeout = 2 * time.Minute
+	// nodeStopTimeout is how long a backup waits for RabbitMQ to stop, so that a node that hangs does not keep
+	// the stack locked. It is twice the time after which the engine kills a node in an ordinary stop.
+	nodeStopTimeout = 6 * time.Minute
 )
 
 // Save writes an archive of a running cluster. The archive contains every message that was confirmed before
@@ -318,6 +323,9 @@ func (d *draft) saveNode(
 	}
 
 	progress.Printf("Stopping %s.", name)
+	if err := guard.Renew(ctx); err != nil {
+		return fmt.Errorf("%s was not stopped: %w. Run this command again", name, err)
+	}
 	pause, err := docker.Pipe(ctx, inspectedBefore.ID, topology.AgentPath, "pause")
 	if err != nil {
 		return err
@@ -325,12 +333,8 @@ func (d *draft) saveNode(
 	defer pause.Close()
 	stopWatching := context.AfterFunc(ctx, func() { _ = pause.Close() })
 	defer stopWatching()
-	// The agent writes one byte when RabbitMQ has stopped.
-	if _, err := bufio.NewReader(pause).ReadByte(); err != nil {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		return fmt.Errorf("the agent of %s did not pause the node. Run `warren doctor` to see what is wrong", name)
+	if err := awaitPause(ctx, pause, name); err != nil {
+		return err
 	}
 
 	var lastKeepAlive time.Time
@@ -349,6 +353,22 @@ func (d *draft) saveNode(
 	}
 	progress.Printf("Starting %s.", name)
 	return err
+}
+
+// awaitPause waits for the byte that a node's agent writes when RabbitMQ has stopped.
+func awaitPause(ctx context.Context, pause net.Conn, name string) error {
+	_ = pause.SetReadDeadline(time.Now().Add(nodeStopTimeout)) // If this fails, so does the read.
+	_, err := bufio.NewReader(pause).ReadByte()
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return fmt.Errorf("RabbitMQ on %s did not stop within %s. If it still hangs, run `warren stop %[1]s` and "+
+			"`warren start %[1]s`", name, nodeStopTimeout)
+	}
+	return fmt.Errorf("the agent of %s did not pause the node. Run `warren doctor` to see what is wrong", name)
 }
 
 // awaitTurn waits until the cluster can spare a node, and the node has every confirmed message of the

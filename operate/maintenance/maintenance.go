@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"warren/internal/disruption"
+	"warren/internal/engine"
 	"warren/internal/english"
 	"warren/internal/observe"
 	"warren/internal/parallel"
@@ -83,9 +85,14 @@ func (m Maintenance) Stop(ctx context.Context, node topology.NodeOutput, o StopO
 	matchers := alertsOfNode(c.Outputs(), node, len(result.Unavailable) > 0)
 	result.SilencedUntil = m.silence(ctx, nodeSilenceComment(node.Name), o.Silence, matchers)
 	if ctx.Err() != nil {
-		return StopResult{}, m.abandonStop(ctx, nodeSilenceComment(node.Name))
+		return StopResult{}, m.abandonStop(ctx, nodeSilenceComment(node.Name), context.Cause(ctx))
 	}
 	m.Progress.Printf("Stopping %s.", node.Name)
+	// Like the stop itself, this cannot be interrupted once the stop has been announced.
+	if err := guard.Renew(context.WithoutCancel(ctx)); err != nil {
+		return StopResult{}, m.abandonStop(ctx, nodeSilenceComment(node.Name),
+			fmt.Errorf("%w. Run this command again", err))
+	}
 	return result, m.stopContainer(ctx, node)
 }
 
@@ -203,7 +210,7 @@ func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (StopRe
 		return err
 	})
 	if ctx.Err() != nil {
-		return StopResult{}, m.abandonStop(ctx, clusterSilenceComment)
+		return StopResult{}, m.abandonStop(ctx, clusterSilenceComment, context.Cause(ctx))
 	}
 	for _, node := range c.Nodes() {
 		result.Nodes = append(result.Nodes, node.Name)
@@ -220,17 +227,28 @@ func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (StopRe
 func (m Maintenance) majorityServes(ctx context.Context) bool {
 	serving := 0
 	for _, node := range m.Cluster.Nodes() {
-		if m.Cluster.Serves(ctx, node) {
+		if m.Cluster.Serves(ctx, node) || servesLocally(ctx, m.Cluster.DockerOn(node.Host), node.Container) {
 			serving++
 		}
 	}
 	return 2*serving > len(m.Cluster.Nodes())
 }
 
+// servesLocally reports whether a node accepts clients from inside its container. The node's published port
+// may be closed to this machine.
+func servesLocally(ctx context.Context, docker *engine.Client, containerName string) bool {
+	ctx, cancel := context.WithTimeout(ctx, cluster.RequestTimeout)
+	defer cancel()
+	dial := func(ctx context.Context, _, address string) (net.Conn, error) {
+		return docker.Dial(ctx, containerName, address)
+	}
+	return rabbitmq.CheckAMQP(ctx, dial, fmt.Sprintf("127.0.0.1:%d", topology.AMQPPort)) == nil
+}
+
 // abandonStop cleans up after a stop that was interrupted before any node was stopped. It ends the
 // Alertmanager silence with the given comment, and returns the cause of the interruption.
-func (m Maintenance) abandonStop(ctx context.Context, silenceComment string) error {
-	interruptErr := fmt.Errorf("no node was stopped: %w", context.Cause(ctx))
+func (m Maintenance) abandonStop(ctx context.Context, silenceComment string, cause error) error {
+	interruptErr := fmt.Errorf("no node was stopped: %w", cause)
 	return errors.Join(interruptErr, m.unsilence(context.WithoutCancel(ctx), []string{silenceComment}))
 }
 

@@ -172,8 +172,8 @@ func (a *Agent) discardFirstBoot() {
 	}
 }
 
-// hasBootedPath exists once RabbitMQ has booted in this container. The file is not on the volume, so it keeps a
-// container of the first deployment from forming a second cluster after all volumes have been emptied.
+// hasBootedPath exists once RabbitMQ has booted in this container. The file is not on the volume, so it keeps
+// a container of the first deployment from forming a second cluster after all volumes have been emptied.
 const hasBootedPath = topology.RunPath + "/has-booted"
 
 // start runs the planner's actions until RabbitMQ has started. It returns nil without starting RabbitMQ if

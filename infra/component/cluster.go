@@ -187,9 +187,9 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 	return nil
 }
 
-// checkLeavingNodes fails the deployment unless the cluster demonstrably no longer needs the nodes that have left
-// the stack. Pulumi then does not delete their volumes. The success of the reconcile job is no proof, because
-// `pulumi up --target` can skip that job.
+// checkLeavingNodes fails the deployment unless the cluster demonstrably no longer needs the nodes that have
+// left the stack. Pulumi then does not delete their volumes. The success of the reconcile job is no proof,
+// because `pulumi up --target` can skip that job.
 func (d *deployment) checkLeavingNodes(ctx *pulumi.Context) error {
 	leaving := d.Live.LeavingNodes(d.Topology)
 	if len(leaving) == 0 || ctx.DryRun() {

@@ -255,9 +255,9 @@ func after(dependencies ...pulumi.ResourceArrayOutput) pulumi.ResourceOption {
 	return pulumi.Composite(opts...)
 }
 
-// runAfter returns a dependency that resolves when the given dependencies have resolved and call has succeeded.
-// Unlike ApplyT, it also calls the function if a dependency is unknown, which happens when --target or --exclude
-// skips the creation of a resource. A safety check must not be skipped with it.
+// runAfter returns a dependency that resolves when the given dependencies have resolved and call has
+// succeeded. Unlike ApplyT, it also calls the function if a dependency is unknown, which happens when
+// --target or --exclude skips the creation of a resource. A safety check must not be skipped with it.
 func runAfter(
 	ctx *pulumi.Context, call func() error, dependencies ...pulumi.Output,
 ) pulumi.ResourceArrayOutput {

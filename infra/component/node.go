@@ -191,9 +191,9 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 	return datadir.Host{Docker: oldEngine, Image: cluster.Image, Owner: a.Owner}.Retire(ctx, oldDirectory)
 }
 
-// stopForMove stops a node whose data is about to be deleted from its old host. If the other nodes turn out not
-// to have that data, for example because a client has just declared a classic queue, it starts the node again
-// and returns an error.
+// stopForMove stops a node whose data is about to be deleted from its old host. If the other nodes turn out
+// not to have that data, for example because a client has just declared a classic queue, it starts the node
+// again and returns an error.
 func (a nodeArgs) stopForMove(ctx context.Context, oldEngine *engine.Client) error {
 	old, err := stopContainer(ctx, oldEngine, a.Topology.ContainerName(a.node), a.Topology.Stack, a.Owner)
 	if err != nil {

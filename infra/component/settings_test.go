@@ -30,9 +30,9 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// TestNoChangeOfSettingsLosesData previews changes to a deployed stack. It changes every setting in the schema
-// and the engine that the command talks to, first alone and then in random combinations. A preview must either
-// be refused, or declare resources that keep the data.
+// TestNoChangeOfSettingsLosesData previews changes to a deployed stack. It changes every setting in the
+// schema and the engine that the command talks to, first alone and then in random combinations. A preview
+// must either be refused, or declare resources that keep the data.
 func TestNoChangeOfSettingsLosesData(t *testing.T) {
 	const combinations = 40
 	seed := rand.Uint64()
@@ -99,8 +99,9 @@ func TestNoChangeOfSettingsLosesData(t *testing.T) {
 }
 
 // world is a deployed stack of three nodes, together with the fake engines of seven machines. The stack runs
-// either on machine 0, or on machines 1 to 3. rabbit1 has a classic queue, and rabbit2 has the only replica of a
-// quorum queue. Another quorum queue has a replica on every node, so only the data of rabbit3 can be spared.
+// either on machine 0, or on machines 1 to 3. rabbit1 has a classic queue, and rabbit2 has the only replica
+// of a quorum queue. Another quorum queue has a replica on every node, so only the data of rabbit3 can be
+// spared.
 type world struct {
 	hasHosts, stopped bool
 
@@ -110,8 +111,8 @@ type world struct {
 	addresses []string
 	// settings and outputs are those of the deployed stack.
 	settings, outputs map[string]any
-	// portHolder is a container of the stack that already publishes every port that the current preview needs. It
-	// keeps the check of the ports from connecting to the made-up addresses of the hosts.
+	// portHolder is a container of the stack that already publishes every port that the current preview needs.
+	// It keeps the check of the ports from connecting to the made-up addresses of the hosts.
 	portHolder container.Summary
 }
 
@@ -263,7 +264,8 @@ type edit struct {
 // placementEdits returns the edits that select another engine, or replace the list of hosts or nodes.
 func (w *world) placementEdits() []edit {
 	edits := []edit{
-		{"hosts", nil}, {"nodes", namedNodes("a", "b", "c")}, {"nodes", namedNodes("rabbit3", "rabbit2", "rabbit1")},
+		{"hosts", nil}, {"nodes", namedNodes("a", "b", "c")},
+		{"nodes", namedNodes("rabbit3", "rabbit2", "rabbit1")},
 	}
 	for _, address := range []string{w.addresses[0], w.addresses[1], w.addresses[4], deadEngine} {
 		edits = append(edits, edit{engineVariable, address}, edit{engineSetting, address})
@@ -292,8 +294,8 @@ func (w *world) sampleValues(jsonType string) []any {
 	}[jsonType]
 }
 
-// schemaEdits returns an edit for each setting in the schema. It uses a valid value if there is one, and records
-// that in changed.
+// schemaEdits returns an edit for each setting in the schema. It uses a valid value if there is one, and
+// records that in changed.
 func (w *world) schemaEdits(changed map[string]bool) []edit {
 	var edits []edit
 	var visit func(path string, schema *topology.Schema)

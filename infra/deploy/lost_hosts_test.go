@@ -237,8 +237,8 @@ func TestDownReachesAHostThatWasUnreachableDuringTheLastDeployment(t *testing.T)
 	assert.NotContains(t, p.read("state.json"), topology.UnreachableEngine)
 }
 
-// The outputs still place rabbit3 on h3, but an unfinished deployment has moved it to h4, which is now lost. That
-// h3 has no volume of rabbit3 must not count as proof that the node's data is gone.
+// The outputs still place rabbit3 on h3, but an unfinished deployment has moved it to h4, which is now lost.
+// That h3 has no volume of rabbit3 must not count as proof that the node's data is gone.
 func TestANodeThatHadMovedToALostHostHasNoHost(t *testing.T) {
 	p := newProject(t, `{"version": 3, "deployment": {"manifest": {}, "resources": [
 		{"urn": "urn:pulumi:dev::warren::pulumi:pulumi:Stack::s", "type": "pulumi:pulumi:Stack", "outputs": {

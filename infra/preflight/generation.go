@@ -119,8 +119,9 @@ func (s *LiveState) generation(key ObjectKey, increment bool) string {
 // keeps its current mark, and a new container is marked. A lost container is treated like a new one,
 // because it will be replaced and data may have been written since it was created.
 //
-// The planner allows a new cluster whenever it sees no data, but it cannot see the data of stopped nodes. Once
-// the stack has formed a cluster, that permission therefore counts only if the operator has confirmed the loss.
+// The planner allows a new cluster whenever it sees no data, but it cannot see the data of stopped nodes.
+// Once the stack has formed a cluster, that permission therefore counts only if the operator has confirmed
+// the loss.
 func (s *LiveState) HadData(cluster *topology.Cluster, n topology.Node, group Group) bool {
 	c, exists := s.Containers[ObjectKey{n.Host, cluster.ContainerName(n)}]
 	mayBootstrap := group.Action.MayBootstrap

@@ -17,8 +17,8 @@ import (
 // This file decides whether a deployment may delete or abandon a node's data. It does not consider which
 // settings were edited. It compares where the data is with where the nodes will look for it.
 
-// CheckData returns an *Error unless the deployment provably keeps the cluster's data. It must be called after
-// [LiveState.LocateData], and performs no I/O. There are two rules:
+// CheckData returns an *Error unless the deployment provably keeps the cluster's data. It must be called
+// after [LiveState.LocateData], and performs no I/O. There are two rules:
 //
 //   - At least one node keeps its data, so that the deployment does not form a new cluster.
 //   - Any other data is deleted or abandoned only if the running cluster has it on the remaining nodes.
@@ -59,7 +59,7 @@ func (s *LiveState) CheckData(cluster *topology.Cluster) error {
 		return nil
 	}
 	if s.Last.Deployed && !s.Last.Formed {
-		problems = append(problems, fmt.Sprintf("the first deployment of this stack did not finish. If the stack has "+
+		problems = append(problems, fmt.Sprintf("the first deployment of this stack did not finish. If it has "+
 			"no messages, you can delete it with `warren down --stack %s`, and then deploy the new settings",
 			cluster.Stack))
 	}
@@ -83,7 +83,7 @@ func (s *LiveState) checkClusterContinues(cluster *topology.Cluster) error {
 
 	switch {
 	case len(leftBehind) > 0:
-		return fmt.Errorf("with these settings, the stack would keep none of its data, and would start as an empty "+
+		return fmt.Errorf("with these settings, the stack would keep none of its data, and would form an empty "+
 			"cluster. All queues, messages and users would be lost, because no node would use\n      %s\n    "+
 			"Restore the previous settings. To move the cluster to other machines, back it up and restore it there, "+
 			"as docs/hosts.md#move-from-one-machine-to-three-hosts describes. To delete it with its messages, run "+
@@ -122,7 +122,8 @@ func (s *LiveState) checkPlacement(n topology.Node) error {
 		if moves && other.host.Name == n.Host {
 			return fmt.Errorf("the order of warren:hosts would move %s from host %s to host %s, where %s is. Keep "+
 				"each host at its position in the list, and put a new host at the position of the host that it "+
-				"replaces. Alternatively, set `host` for each node in warren:nodes", n.Name, from.Name, n.Host, other.node)
+				"replaces. Alternatively, set `host` for each node in warren:nodes",
+				n.Name, from.Name, n.Host, other.node)
 		}
 	}
 	return nil

@@ -59,7 +59,8 @@ func TestAStackThatNeverHadVolumesHasNothingToLose(t *testing.T) {
 	t.Setenv(topology.LostVariable, "")
 	cluster := threeNodeCluster(t)
 	docker := new(enginetest.Fake).Group()
-	live, err := Observe(t.Context(), docker, cluster, LastDeployment{Deployed: true, Nodes: []string{"rabbit1"}})
+	live, err := Observe(t.Context(), docker, cluster,
+		LastDeployment{Deployed: true, Nodes: []string{"rabbit1"}})
 	require.NoError(t, err)
 	require.NoError(t, live.LocateData(t.Context(), docker, cluster, ""))
 	require.NoError(t, live.CheckData(cluster))

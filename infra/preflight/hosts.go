@@ -180,16 +180,18 @@ func engineListens(ctx context.Context, h topology.Host) bool {
 	}
 }
 
-// removedHostProblems checks that Pulumi can delete the resources on the hosts that are no longer in the stack.
-// If such a host is lost, Pulumi would fail halfway, so its resources must first be removed from the state. If
-// the host was only renamed, Pulumi would fail because the resources that it creates there already exist.
+// removedHostProblems checks that Pulumi can delete the resources on the hosts that are no longer in the
+// stack. If such a host is lost, Pulumi would fail halfway, so its resources must first be removed from the
+// state. If the host was only renamed, Pulumi would fail because the resources that it creates there already
+// exist.
 func (s *LiveState) removedHostProblems(cluster *topology.Cluster) (problems []string) {
 	for _, h := range s.Last.RemovedHosts(cluster) {
 		removed := s.previousSite(h.Name)
 		if removed == nil {
 			problems = append(problems, fmt.Sprintf("host %s is not in warren:hosts any more, and its engine at %s "+
 				"does not answer, so Pulumi cannot delete the stack's resources there: start the host. If it is lost, "+
-				"run `warren up --stack %s`, which removes it from Pulumi's state first", h.Name, h.Engine, cluster.Stack))
+				"run `warren up --stack %s`, which removes it from Pulumi's state first",
+				h.Name, h.Engine, cluster.Stack))
 			continue
 		}
 		for _, at := range s.sites {

@@ -102,8 +102,8 @@ func containsEngine(hosts []topology.Host, host topology.Host) bool {
 	})
 }
 
-// inspectPreviousSite inspects an engine that only the last deployment used. It returns nil if the engine does
-// not respond.
+// inspectPreviousSite inspects an engine that only the last deployment used. It returns nil if the engine
+// does not respond.
 func (s *LiveState) inspectPreviousSite(
 	ctx context.Context, cluster *topology.Cluster, at site,
 ) (*site, error) {
@@ -170,8 +170,9 @@ func (s *LiveState) inspectSite(
 	return &at, nil
 }
 
-// fingerprint returns a value that is equal for two volumes only if they are the same volume. A clone of a machine
-// has the same volumes as the original, but a container gets a new network endpoint whenever it starts.
+// fingerprint returns a value that is equal for two volumes only if they are the same volume. A clone of a
+// machine has the same volumes as the original, but a container gets a new network endpoint whenever it
+// starts.
 func (o stackObjects) fingerprint(v volume.Volume) string {
 	parts := []string{v.CreatedAt, v.Mountpoint}
 	for _, c := range o.containers {

@@ -2,8 +2,8 @@ package plan
 
 import "slices"
 
-// QueuesDependingOn returns the durable queues that could lose messages, or their majority, if the data of the
-// given nodes were deleted. The result is empty only if the other nodes demonstrably have all that data.
+// QueuesDependingOn returns the durable queues that could lose messages, or their majority, if the data of
+// the given nodes were deleted. The result is empty only if the other nodes demonstrably have all that data.
 //
 // known is false if the state proves nothing, because the queues could not be listed, or because the other
 // nodes do not form a running majority of the cluster.

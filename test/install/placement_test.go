@@ -32,7 +32,8 @@ func TestAStackGrowsFromOneMachineToThreeHosts(t *testing.T) {
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, lab.Down(context.WithoutCancel(t.Context()))) })
 	require.NoError(t, lab.Load(t.Context(), topology.DefaultImage, topology.DefaultHAProxyImage))
-	// placeOn returns the setting that lists the given machines, which are numbered from 1, under the given names.
+	// placeOn returns the setting that lists the given machines, which are numbered from 1, under the given
+	// names.
 	placeOn := func(names string, machines ...int) string {
 		var list []topology.Host
 		for i, name := range strings.Fields(names) {
@@ -47,7 +48,8 @@ func TestAStackGrowsFromOneMachineToThreeHosts(t *testing.T) {
 	oneMachine := s.setting("warren:ports")
 	queues := []string{"orders", "classic", "single"}
 	s.declare(0, "classic", classicArguments)
-	s.declare(1, "single", amqp.Table{"x-quorum-initial-group-size": 1, "x-queue-leader-locator": "client-local"})
+	s.declare(1, "single",
+		amqp.Table{"x-quorum-initial-group-size": 1, "x-queue-leader-locator": "client-local"})
 	s.rabbitmqctl("add_user", "by-hand", "its-password")
 	fill := func() *ledger {
 		l := newLedger(t)
@@ -140,7 +142,8 @@ func TestAStackGrowsFromOneMachineToThreeHosts(t *testing.T) {
 // plainUp deploys without any of the checks that `warren up` adds.
 var plainUp = []string{"warren", "pulumi", "up", "--yes", "--skip-preview"}
 
-// requireRefused temporarily replaces a setting, and requires that neither Warren nor Pulumi deploys the result.
+// requireRefused temporarily replaces a setting, and requires that neither Warren nor Pulumi deploys the
+// result.
 func (s *backupFixture) requireRefused(setting, replacement, refusal string) {
 	s.t.Helper()
 	s.edit(s.stackFile(), setting, replacement)

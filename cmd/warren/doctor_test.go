@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -19,9 +20,11 @@ func TestInterruptDoesNotCutRepairsShort(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /images/": enginetest.NotFound,
-		// Healing lists the containers, so this handler interrupts it midway.
+		// Healing lists the containers that inject faults, so this handler interrupts it midway.
 		"GET /containers/json": func(w http.ResponseWriter, r *http.Request) {
-			interrupt()
+			if strings.Contains(r.FormValue("filters"), topology.RoleLabel(topology.RoleFault)) {
+				interrupt()
+			}
 			enginetest.RespondJSON("[]")(w, r)
 		},
 	}}

@@ -87,8 +87,9 @@ func underTraffic(t *testing.T, c *cluster.Cluster, queue string, do func()) {
 	})
 	require.NoError(t, err)
 	verdict := checker.Check(h, nil)
-	t.Logf("%s: %d confirmed, %d lost, longest gap in confirms %v", queue, verdict.Acknowledged,
-		verdict.Lost.Count, verdict.Overall.Confirms.Longest.Length().Round(time.Millisecond))
+	gap := verdict.Overall.Confirms.Longest
+	t.Logf("%s: %d confirmed, %d lost, longest gap in confirms %v, after %v", queue, verdict.Acknowledged,
+		verdict.Lost.Count, gap.Length().Round(time.Millisecond), gap.From.Round(time.Second))
 	assert.Zero(t, missing, "messages that did not arrive")
 	assert.Zero(t, verdict.Lost.Count, "lost messages")
 	assert.Positive(t, verdict.Acknowledged)

@@ -3,6 +3,7 @@ package deploy
 import (
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -185,12 +186,14 @@ func (st state) ensureProvider(cluster object, host topology.Host) object {
 		delete(provider, "parent")
 	} else {
 		provider = child(cluster, providerType, topology.EngineResource(host.Name))
-		inputs["disableDockerDaemonCheck"] = true
+		// The provider stores settings that are not strings as JSON text.
+		inputs["disableDockerDaemonCheck"] = "true"
 		if host.CertPath != "" {
 			inputs["certPath"] = host.CertPath
 		}
 		if len(host.SSHOptions) > 0 {
-			inputs["sshOpts"] = host.SSHOptions
+			options, _ := json.Marshal(host.SSHOptions) // Strings can always be marshaled.
+			inputs["sshOpts"] = string(options)
 		}
 	}
 	maps.Copy(provider, object{"custom": true, "id": rand.Text(), "inputs": inputs, "outputs": inputs})

@@ -83,6 +83,7 @@ func (s *LiveState) checkClusterContinues(cluster *topology.Cluster) error {
 
 	switch {
 	case len(leftBehind) > 0:
+		slices.Sort(leftBehind)
 		return fmt.Errorf("with these settings, the stack would keep none of its data, and would form an empty "+
 			"cluster. All queues, messages and users would be lost, because no node would use\n      %s\n    "+
 			"Restore the previous settings. To move the cluster to other machines, back it up and restore it there, "+

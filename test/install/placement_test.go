@@ -63,7 +63,8 @@ func TestAStackGrowsFromOneMachineToThreeHosts(t *testing.T) {
 	s.step("edits on one machine", func() {
 		s.requireRefused(oneMachine, threeHosts, "docs/hosts.md#move-from-one-machine-to-three-hosts")
 		s.requireRefused(oneMachine, "docker:host: "+lab.Hosts[0].Engine, "would keep none of its data")
-		s.requireRefused("warren:nodes: 3", "warren:nodes: [{name: a}, {name: b}, {name: c}]", "would keep none")
+		s.requireRefused(s.setting("warren:nodes"), "warren:nodes: [{name: a}, {name: b}, {name: c}]",
+			"would keep none of its data")
 
 		elsewhere := s.withEnv("DOCKER_HOST=" + lab.Hosts[3].Engine)
 		elsewhere.mustFail("none of its data was found", plainUp...)

@@ -1,7 +1,6 @@
 package clients
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -188,7 +187,10 @@ func (c *Consumer) subscribe(
 		run.probed.Add(1)
 		defer run.probed.Add(-1)
 	}
-	if err := cmp.Or(sub.Cause(), context.Cause(sub.active)); err != nil {
+	if err := sub.Cause(); err != nil {
+		return nil, err
+	}
+	if err := context.Cause(sub.active); err != nil {
 		return nil, err
 	}
 	var offset any

@@ -20,45 +20,58 @@ import (
 	"warren/topology"
 )
 
-// TestAStackGrowsFromOneMachineToThreeHosts tries the edits that would separate the nodes from their data, on
-// one machine and on three hosts. In between, it moves the stack as docs/hosts.md describes.
-//
-//cluster:long
-func TestAStackGrowsFromOneMachineToThreeHosts(t *testing.T) {
+// placementLab is a set of simulated machines, which are numbered from 1.
+type placementLab struct {
+	*hosts.Lab
+	t *testing.T
+}
+
+func newPlacementLab(t *testing.T, name string, machines int) placementLab {
 	if os.Geteuid() != 0 {
 		t.Skip("a lab of hosts needs root")
 	}
-	lab, err := hosts.Up(t.Context(), "grow", netip.Prefix{}, 6)
+	lab, err := hosts.Up(t.Context(), name, netip.Prefix{}, machines)
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, lab.Down(context.WithoutCancel(t.Context()))) })
 	require.NoError(t, lab.Load(t.Context(), topology.DefaultImage, topology.DefaultHAProxyImage))
-	// placeOn returns the setting that lists the given machines, which are numbered from 1, under the given
-	// names.
-	placeOn := func(names string, machines ...int) string {
-		var list []topology.Host
-		for i, name := range strings.Fields(names) {
-			h := lab.Hosts[machines[i]-1]
-			list = append(list, topology.Host{Name: name, Engine: h.Engine, Address: h.Address.String()})
-		}
-		return "warren:hosts: " + asJSON(t, list)
-	}
-	threeHosts := placeOn("h1 h2 h3", 1, 2, 3)
+	return placementLab{lab, t}
+}
 
-	s := newBackupFixture(t, 3)
-	oneMachine := s.setting("warren:ports")
-	queues := []string{"orders", "classic", "single"}
+// placeOn returns the setting that lists the given machines under the given space-separated names.
+func (l placementLab) placeOn(names string, machines ...int) string {
+	var list []topology.Host
+	for i, name := range strings.Fields(names) {
+		h := l.Hosts[machines[i]-1]
+		list = append(list, topology.Host{Name: name, Engine: h.Engine, Address: h.Address.String()})
+	}
+	return "warren:hosts: " + asJSON(l.t, list)
+}
+
+// fillPlacedQueues publishes to a quorum queue on all nodes, a classic queue on rabbit1, and a quorum queue
+// whose only replica is on rabbit2.
+func (s *backupFixture) fillPlacedQueues() (l *ledger, queues []string) {
 	s.declare(0, "classic", classicArguments)
 	s.declare(1, "single",
 		amqp.Table{"x-quorum-initial-group-size": 1, "x-queue-leader-locator": "client-local"})
-	s.rabbitmqctl("add_user", "by-hand", "its-password")
-	fill := func() *ledger {
-		l := newLedger(t)
-		for _, queue := range queues {
-			s.fill(l, 0, queue, 100)
-		}
-		return l
+	l = newLedger(s.t)
+	queues = []string{"orders", "classic", "single"}
+	for _, queue := range queues {
+		s.fill(l, 0, queue, 100)
 	}
-	l := fill()
+	return l, queues
+}
+
+// TestAStackGrowsFromOneMachineToThreeHosts tries the edits that would separate the nodes on one machine from
+// their data. It then moves the stack as docs/hosts.md describes.
+//
+//cluster:long
+func TestAStackGrowsFromOneMachineToThreeHosts(t *testing.T) {
+	lab := newPlacementLab(t, "grow", 4)
+	threeHosts := lab.placeOn("h1 h2 h3", 1, 2, 3)
+	s := newBackupFixture(t, 3)
+	oneMachine := s.setting("warren:ports")
+	s.rabbitmqctl("add_user", "by-hand", "its-password")
+	l, queues := s.fillPlacedQueues()
 
 	s.step("edits on one machine", func() {
 		s.requireRefused(oneMachine, threeHosts, "docs/hosts.md#move-from-one-machine-to-three-hosts")
@@ -101,11 +114,26 @@ func TestAStackGrowsFromOneMachineToThreeHosts(t *testing.T) {
 		s.waitHealthy()
 		assert.Zero(s.t, s.drainAndCheck(l, nil, queues...).Lost.Count)
 	})
+}
 
-	l = fill()
+// TestEditsOfTheHostsKeepTheData changes the hosts of a stack that runs on three of them.
+//
+//cluster:long
+func TestEditsOfTheHostsKeepTheData(t *testing.T) {
+	lab := newPlacementLab(t, "edits", 6)
+	placeOn := lab.placeOn
+	threeHosts := placeOn("h1 h2 h3", 1, 2, 3)
+	s := &backupFixture{user: newUser(t), parent: t}
+	s.run("warren", "init", s.stack, "--image", topology.DefaultImage, "--haproxy-image",
+		topology.DefaultHAProxyImage)
+	s.edit(s.stackFile(), s.setting("warren:bindAddress"), threeHosts)
+	s.run("warren", "up")
+	s.connect()
+	l, queues := s.fillPlacedQueues()
+
 	s.step("edits on three hosts", func() {
 		for _, c := range []struct{ setting, refusal string }{
-			{oneMachine, "would keep none of its data"},
+			{"warren:bindAddress: 127.0.0.1", "would keep none of its data"},
 			{placeOn("h4 h5 h6", 4, 5, 6), "would keep none of its data"},
 			{placeOn("h1 h2 h3", 4, 5, 6), "would keep none of its data"},
 			{placeOn("h4 h2 h3", 4, 2, 3), "classic"},
@@ -115,12 +143,12 @@ func TestAStackGrowsFromOneMachineToThreeHosts(t *testing.T) {
 			{placeOn("h1 h3 h2", 1, 3, 2), "where rabbit3 is"},
 			{placeOn("h1 h2 other", 1, 2, 3), "is now called other"},
 		} {
-			s.requireRefused(threeHosts, c.setting, c.refusal)
+			s.requireRefused(s.setting("warren:hosts"), c.setting, c.refusal)
 		}
 	})
 
 	s.step("a node moves if the other nodes have its data", func() {
-		s.edit(s.stackFile(), threeHosts, placeOn("h1 h2 h4", 1, 2, 4))
+		s.edit(s.stackFile(), s.setting("warren:hosts"), placeOn("h1 h2 h4", 1, 2, 4))
 		s.run(plainUp...)
 		s.connect()
 		s.waitHealthy()
@@ -131,7 +159,7 @@ func TestAStackGrowsFromOneMachineToThreeHosts(t *testing.T) {
 		l = newLedger(t)
 		s.fill(l, 1, "orders", 100)
 		require.NoError(s.t, lab.PowerOff(t.Context(), lab.Hosts[0]))
-		s.edit(s.stackFile(), placeOn("h1 h2 h4", 1, 2, 4), placeOn("h5 h2 h4", 5, 2, 4))
+		s.edit(s.stackFile(), s.setting("warren:hosts"), placeOn("h5 h2 h4", 5, 2, 4))
 		s.mustFail("the data of rabbit1 cannot be found", "warren", "up", "--yes")
 		s.run("warren", "up", "--yes", "--lost")
 		s.connect()
@@ -154,7 +182,9 @@ func (s *backupFixture) requireRefused(setting, replacement, refusal string) {
 	s.t.Log(output)
 	s.mustFail(refusal, plainUp...)
 	s.mustFail(refusal, "warren", "up", "--yes", "--lost")
-	s.edit(s.stackFile(), replacement, setting)
+	// Pulumi may have reformatted the line.
+	key, _, _ := strings.Cut(replacement, ": ")
+	s.edit(s.stackFile(), s.setting(key), setting)
 }
 
 // setting returns the line of the stack file that sets a key.

@@ -23,13 +23,6 @@ const refreshedState = `{"version": 3, "deployment": {"resources": [
 	{"urn": "urn:pulumi:dev::warren::pulumi:index:Stash::owner", "type": "pulumi:index:Stash",
 		"outputs": {"output": "0123"}}]}}`
 
-func mustParse(t *testing.T, text string) state {
-	t.Helper()
-	st, err := parseState([]byte(text))
-	require.NoError(t, err)
-	return st
-}
-
 // objectOfNode returns an object of the node rabbit1. Its ID is the same as its name.
 func objectOfNode(resourceType, host, suffix string) dockerObject {
 	name := "warren-dev-rabbit1" + suffix
@@ -41,7 +34,7 @@ func objectOfNode(resourceType, host, suffix string) dockerObject {
 }
 
 func TestAdoptedObjectsAreDeletedAfterTheProtection(t *testing.T) {
-	st := mustParse(t, refreshedState)
+	st := mustParseState(t, refreshedState)
 	adopted, err := st.adopt([]dockerObject{
 		objectOfNode(containerType, "", ""), objectOfNode(volumeType, "", "-data"),
 		objectOfNode(volumeType, "", "-data-copy"),
@@ -62,10 +55,10 @@ func TestAdoptedObjectsAreDeletedAfterTheProtection(t *testing.T) {
 
 func TestAVolumeOnASecondHostIsNotAdopted(t *testing.T) {
 	volumes := []dockerObject{objectOfNode(volumeType, "h1", "-data"), objectOfNode(volumeType, "h2", "-data")}
-	_, err := mustParse(t, refreshedState).adopt(volumes)
+	_, err := mustParseState(t, refreshedState).adopt(volumes)
 	require.ErrorContains(t, err, "exists on both host h1 and host h2")
 
-	st := mustParse(t, refreshedState)
+	st := mustParseState(t, refreshedState)
 	for _, volume := range volumes {
 		_, err := st.adopt([]dockerObject{volume})
 		require.NoError(t, err)
@@ -98,7 +91,7 @@ func TestTheStateOfAnotherClusterIsNotOverwritten(t *testing.T) {
 }
 
 func TestAnOldBackupDoesNotPinAnOldImage(t *testing.T) {
-	saved := mustParse(t, refreshedState)
+	saved := mustParseState(t, refreshedState)
 	saved.ofType(stashType)[1].object("outputs")["output"] = "sha256:old"
 	running := func(image string) []dockerObject {
 		return []dockerObject{{properties: map[string]any{"image": image}}}
@@ -108,7 +101,7 @@ func TestAnOldBackupDoesNotPinAnOldImage(t *testing.T) {
 }
 
 func TestAnArchiveDoesNotChooseTheEngines(t *testing.T) {
-	saved := mustParse(t, refreshedState)
+	saved := mustParseState(t, refreshedState)
 	saved.outputs()[0]["hosts"] = []topology.Host{{Name: "h1", SSHOptions: []string{"-oProxyCommand=x"}}}
 	saved.relocate(nil, []dockerObject{objectOfNode(volumeType, "", "-data")})
 	assert.Empty(t, saved.lastDeployment().Hosts)
@@ -146,7 +139,7 @@ func TestALostHostIsRemovedFromADamagedState(t *testing.T) {
 		`config: {warren:hosts: [{name: h1, engine: "`+h1+`"}, {name: h2, engine: "`+h2+`"}]}`)
 	s, _ := p.open("dev")
 	st := p.state(s)
-	st.ensure(mustParse(t, refreshedState).ofType(stashType)[1]) // This is the owner.
+	st.ensure(mustParseState(t, refreshedState).ofType(stashType)[1]) // This is the owner.
 	require.NoError(t, s.forgetLostHosts(t.Context(), st))
 }
 

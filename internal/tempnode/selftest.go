@@ -41,6 +41,10 @@ func SelfTest(
 	}
 	onStart()
 	result, err := runSelfTest(ctx, docker, image, series)
+	if err != nil && ctx.Err() == nil {
+		// On an overloaded machine, rabbitmqctl can fail to connect to the booting node.
+		result, err = runSelfTest(ctx, docker, image, series)
+	}
 	if err != nil {
 		return topology.SelfTest{}, err
 	}

@@ -75,6 +75,12 @@ func TestChangesOfPlacementThatKeepTheDataAreAccepted(t *testing.T) {
 	require.NoError(t, err, "the cluster grows")
 }
 
+func TestANodeOfAStoppedClusterDoesNotLeaveWithItsHost(t *testing.T) {
+	w := world{hasHosts: true, stopped: true}.deploy(t)
+	_, err := w.preview(t, edit{"nodes.0.name", "other"}, edit{"hosts", w.hosts(4, 2, 3)})
+	assert.ErrorContains(t, err, "rabbit@rabbit1 cannot leave the cluster")
+}
+
 // The original machine may have received messages since it was cloned.
 func TestACloneDoesNotReplaceARunningMachine(t *testing.T) {
 	original := world{}.deploy(t)

@@ -3,6 +3,7 @@ package component
 import (
 	"cmp"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -30,14 +31,14 @@ import (
 	"warren/topology/stackconfig"
 )
 
+var seed = flag.Uint64("seed", 1, "selects the random combinations of settings")
+
 // TestNoChangeOfSettingsLosesData previews changes to a deployed stack. It changes every setting in the
 // schema and the engine that the command talks to, first alone and then in random combinations. A preview
 // must either be refused, or declare resources that keep the data.
 func TestNoChangeOfSettingsLosesData(t *testing.T) {
 	const combinations = 40
-	seed := rand.Uint64()
-	t.Logf("seed: %d", seed)
-	random := rand.New(rand.NewPCG(seed, 0))
+	random := rand.New(rand.NewPCG(*seed, 0))
 	// changed records for each setting whether it was given a valid new value.
 	changed := map[string]bool{}
 

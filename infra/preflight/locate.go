@@ -11,6 +11,7 @@ import (
 	"warren/internal/datadir"
 	"warren/internal/engine"
 	"warren/internal/parallel"
+	"warren/internal/plan"
 	"warren/topology"
 )
 
@@ -83,6 +84,14 @@ func (s *LiveState) LocateData(
 		return err
 	}
 	s.sites = slices.DeleteFunc(inspected, func(at *site) bool { return at == nil })
+
+	// Without a running cluster that lists its members, the planner would not know of a node on a removed host.
+	for _, data := range s.allData() {
+		name := plan.NodeName(topology.Node{Name: data.node}.NodeName())
+		if _, known := s.Observed.Node(name); !known && s.Observed.ClusterID == "" {
+			s.Observed.Nodes = append(s.Observed.Nodes, plan.Node{Name: name})
+		}
+	}
 	return nil
 }
 

@@ -46,18 +46,21 @@ func (p *planner) destroy() {
 //  2. Nodes that are down and have lost their data, one at a time.
 //  3. Nodes that are drained, unreachable or possibly running. They are changed one at a time, because a
 //     majority may still depend on them.
-//  4. Nodes that are up, one at a time. None of them is changed while another member is missing.
+//  4. Nodes that are up, one at a time. None of them is changed while another member is missing. A node that
+//     moves to another host comes first, because the new containers of the others know only its new address.
 //  5. New nodes, one at a time.
 //  6. The reconcile job, followed by the deletion of the nodes that have left.
 //
 // If no node is serving or known to have data, all nodes are changed together and may form a new cluster.
 // They may not form one if mayBootstrapTwice reports that this could lead to a second cluster.
 func (p *planner) orderChanges() {
-	var all, down, emptied, notInService, up, added []NodeName
+	var all, down, emptied, notInService, moved, up, added []NodeName
 	for _, want := range p.Desired.Nodes {
 		n := p.Node(want.Name)
 		all = append(all, n.Name)
 		switch {
+		case n.inService() && p.MayBeMember(n) && slices.Contains(p.Desired.MovedNodes, n.Name):
+			moved = append(moved, n.Name)
 		case n.inService() && p.MayBeMember(n):
 			up = append(up, n.Name)
 		case (n.Running() || n.State == StateUnknown && n.Member.Is(true)) && p.MayBeMember(n):
@@ -72,7 +75,7 @@ func (p *planner) orderChanges() {
 	}
 	p.add(Action{Verb: CancelReconcile})
 	switch {
-	case len(up)+len(notInService) == 0 && !p.AnyNodeHasData():
+	case len(moved)+len(up)+len(notInService) == 0 && !p.AnyNodeHasData():
 		action := p.changeNodes(all...)
 		action.MayBootstrap = Known(!p.mayBootstrapTwice())
 		p.add(action)
@@ -84,6 +87,7 @@ func (p *planner) orderChanges() {
 		}
 		p.changeEach(emptied)
 		p.changeEach(notInService)
+		p.changeEach(moved)
 		p.changeEach(up)
 		p.changeEach(added)
 	}

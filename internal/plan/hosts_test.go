@@ -48,6 +48,14 @@ func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 	assert.Contains(t, text, "would be restarted")
 }
 
+// A node that restarted earlier could not connect to the moving node, and its boot could hang.
+func TestAMovingNodeIsChangedFirst(t *testing.T) {
+	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	desired.MovedNodes = []plan.NodeName{desired.Nodes[2].Name}
+	checkScenarios(t, []scenario{{name: "the last node moves", state: serving(3), desired: desired,
+		actions: []string{"cancel-reconcile", "change 3", "change 1", "change 2", "form"}}})
+}
+
 func TestQueuesDependingOnNodes(t *testing.T) {
 	state := serving(3, classic("here", 2), classic("elsewhere", 1), quorum("three", 1, 2, 3),
 		quorum("two", 1, 2), quorum("one", 2), quorum("other", 1))

@@ -117,8 +117,9 @@ func TestRefusedDeploymentsChangeNothing(t *testing.T) {
 	volumesBefore := docker(inspectVolumes...)
 	_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**::rabbit*-data"}))
 	require.ErrorContains(t, err, "-data is in use and cannot be replaced")
-	requireNodesRunning(t, s.MustUp())
+	// Compare the volumes before a node writes to them, which changes CreatedAt on Docker 20.10.
 	assert.Equal(t, volumesBefore, docker(inspectVolumes...))
+	requireNodesRunning(t, s.MustUp())
 	s.Destroy()
 }
 

@@ -121,7 +121,7 @@ func (h *dockerHost) agentFile() docker.ContainerUploadArgs {
 }
 
 // uploadFromLocalFile returns an upload that the provider reads from a local file, which keeps the contents
-// out of Pulumi's state.
+// out of Pulumi's state. source must be absolute, because the provider has its own working directory.
 func uploadFromLocalFile(path, permissions, source, hash string) docker.ContainerUploadArgs {
 	return docker.ContainerUploadArgs{
 		File:        pulumi.String(path),

@@ -189,6 +189,8 @@ func formatDigests(values map[string]any, hmacKey string) (string, error) {
 		if upload.File == topology.RabbitMQConfPath || upload.File == topology.AdvancedConfigPath {
 			upload.Content = new(commentLines.ReplaceAllString(*upload.Content, ""))
 		}
+		// A local file is identified by its SourceHash. Its path changes when the project directory moves.
+		upload.Source = nil
 		values[upload.File] = upload
 	}
 	var digests []string

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -41,6 +42,8 @@ type deployment struct {
 	getAgentBinary func(ctx context.Context, dir, machine string) (agentbinary.Binary, error)
 	testImage      preflight.ImageTester
 
+	// projectDir is the absolute path of the directory that the paths in the settings are relative to.
+	projectDir string
 	// Topology describes the cluster, and app contains the application's definitions. Both are parsed from the
 	// arguments.
 	Topology *topology.Cluster
@@ -171,10 +174,14 @@ func (d *deployment) readArgs(ctx *pulumi.Context) (err error) {
 		// paths are relative to the working directory.
 		root, _ = project.Find(".")
 	}
+	d.projectDir, err = filepath.Abs(root)
+	if err != nil {
+		return err
+	}
 	var appErr, rulesErr error
-	d.app, appErr = readApplication(root, d.Topology, d.args.Definitions)
-	d.ruleFiles, rulesErr = readRuleFiles(root, d.Topology)
-	pluginsErr := readPlugins(root, d.Topology)
+	d.app, appErr = readApplication(d.projectDir, d.Topology, d.args.Definitions)
+	d.ruleFiles, rulesErr = readRuleFiles(d.projectDir, d.Topology)
+	pluginsErr := readPlugins(d.projectDir, d.Topology)
 	if err := joinProblems(appErr, pluginsErr, rulesErr); err != nil {
 		return err
 	}
@@ -372,7 +379,7 @@ func (d *deployment) agentBinaries(ctx context.Context) (map[string]agentbinary.
 		binary, cached := byArchitecture[architecture]
 		if !cached {
 			var err error
-			binary, err = d.getAgentBinary(ctx, ".", architecture)
+			binary, err = d.getAgentBinary(ctx, d.projectDir, architecture)
 			if err != nil {
 				return nil, err
 			}

@@ -11,7 +11,8 @@ import (
 )
 
 // readPlugins validates the files in cluster.PluginFiles, and sets the Hash field of each. Relative paths
-// are resolved against the project directory. The error lists every invalid file.
+// are resolved against the project directory, and replaced with the result. The error lists every invalid
+// file.
 func readPlugins(projectDir string, cluster *topology.Cluster) error {
 	var problems topology.Problems
 	for i, file := range cluster.PluginFiles {
@@ -30,7 +31,7 @@ func readPlugins(projectDir string, cluster *topology.Cluster) error {
 				"use the .ez file from the plugin's release, with its original file name")
 		}
 		sum := sha256.Sum256(content)
-		cluster.PluginFiles[i].Hash = hex.EncodeToString(sum[:])
+		cluster.PluginFiles[i] = topology.PluginFile{Path: path, Hash: hex.EncodeToString(sum[:])}
 	}
 	return problems.Err()
 }

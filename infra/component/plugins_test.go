@@ -1,10 +1,12 @@
 package component
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
 
+	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -42,6 +44,26 @@ func TestPluginFilesAreUploadedToEveryNode(t *testing.T) {
 		}
 	}
 	assert.Len(t, hashes, 2, "the hash must change with the contents")
+}
+
+// The provider does not run in the project directory, so it needs absolute paths. Those must not make the
+// containers depend on where the project is.
+func TestMovingTheProjectReplacesNoNode(t *testing.T) {
+	deployFromNewDirectory := func() any {
+		file := pulumitest.PluginArchive(t, "our_plugin-1.ez", "our_plugin", "1.0")
+		r := &pulumitest.Recorder{Stashes: previousStashes()}
+		require.NoError(t, pulumi.RunErr(func(ctx *pulumi.Context) error {
+			args := ClusterArgs{Settings: topology.Config{PluginFiles: []string{filepath.Base(file)}}}
+			args.PlainNames = true
+			_, err := newCluster(ctx, "orders", args, &enginetest.Fake{})
+			return err
+		}, pulumitest.WithRecorder(r), func(info *pulumi.RunInfo) { info.RootDirectory = filepath.Dir(file) }))
+		node := r.OfType(pulumitest.Container)["rabbit1"]
+		assert.Contains(t, fmt.Sprint(pulumitest.Plain(node.Inputs["uploads"])), file)
+		return comparedInputs(node)
+	}
+	before := deployFromNewDirectory()
+	assert.Equal(t, before, deployFromNewDirectory())
 }
 
 func TestInvalidPluginFiles(t *testing.T) {

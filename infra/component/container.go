@@ -68,36 +68,6 @@ func (h *dockerHost) containerLabels(role, generation string, extra labels) dock
 	return array
 }
 
-// attachToNetwork attaches a container to the stack's network under the given host name.
-func attachToNetwork(network pulumi.StringInput, alias string) docker.ContainerNetworksAdvancedArray {
-	return docker.ContainerNetworksAdvancedArray{docker.ContainerNetworksAdvancedArgs{
-		Name:    network,
-		Aliases: pulumi.ToStringArray([]string{alias}),
-	}}
-}
-
-// publishPort publishes a container port on the host's address, or on the stack's bind address.
-func publishPort(
-	cluster *topology.Cluster, host string, containerPort, hostPort int,
-) docker.ContainerPortArgs {
-	return docker.ContainerPortArgs{
-		Internal: pulumi.Int(containerPort),
-		External: pulumi.Int(hostPort),
-		Ip:       pulumi.String(cluster.PublishAddress(host)),
-	}
-}
-
-// publishPorts publishes several ports of a container.
-func publishPorts(
-	cluster *topology.Cluster, host string, ports []topology.PublishedPort,
-) docker.ContainerPortArray {
-	var array docker.ContainerPortArray
-	for _, p := range ports {
-		array = append(array, publishPort(cluster, host, p.ContainerPort, p.HostPort))
-	}
-	return array
-}
-
 // publicFile returns the upload of a world-readable file.
 func publicFile(path, content string) docker.ContainerUploadArgs {
 	return docker.ContainerUploadArgs{

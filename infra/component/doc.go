@@ -13,6 +13,9 @@
 // Docker provider. The component is only ready when the cluster works. At that point every node is a running
 // member with all its replicas online, HAProxy is serving clients, and the declared users and queues exist.
 //
+// The method declare in cluster.go puts the resources together. Each kind has its own file: network.go,
+// volume.go, node.go, join.go, loadbalancer.go and monitoring.go.
+//
 // In the first deployment, all nodes start at once. Later changes are applied with a rolling restart, as
 // described in docs/architecture.md.
 package component

@@ -1,14 +1,11 @@
 package component
 
 import (
-	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
-	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/internals"
 
 	"warren/internal/engine"
 	"warren/topology"
@@ -108,34 +105,6 @@ func newProvider(
 	return docker.NewProvider(ctx, name, providerArgs, opts...)
 }
 
-// extraHosts returns the /etc/hosts entries with which a container resolves the names of containers on
-// other hosts.
-func extraHosts(cluster *topology.Cluster, host string) docker.ContainerHostArrayInput {
-	addressByName := cluster.RemoteNodeAddresses(host)
-	if len(addressByName) == 0 {
-		return nil
-	}
-	var array docker.ContainerHostArray
-	for _, name := range slices.Sorted(maps.Keys(addressByName)) {
-		array = append(array,
-			docker.ContainerHostArgs{Host: pulumi.String(name), Ip: pulumi.String(addressByName[name])})
-	}
-	return array
-}
-
-// publishToHosts publishes a node's inter-node ports on the address of its host, so that the other hosts
-// can reach them.
-func publishToHosts(cluster *topology.Cluster, host string) docker.ContainerPortArray {
-	if !cluster.HasHosts() {
-		return nil
-	}
-	var ports docker.ContainerPortArray
-	for _, port := range cluster.InterHostPorts() {
-		ports = append(ports, publishPort(cluster, host, port, port))
-	}
-	return ports
-}
-
 // ignoreChanges is a resource option that leaves a resource, or all resources in a component, as they are
 // in the state. Pulumi does not call the provider for an unchanged resource, so the engine does not have to
 // be reachable.
@@ -154,80 +123,3 @@ func ignoreChangesIf(unreachable bool, opts []pulumi.ResourceOption) []pulumi.Re
 	}
 	return append(slices.Clone(opts), ignoreChanges)
 }
-
-// newNetwork declares the stack's bridge network on the host. Containers find each other by host name
-// through the engine's DNS server, which is only available on user-defined networks.
-func (h *dockerHost) newNetwork(ctx *pulumi.Context, name string) (*docker.Network, error) {
-	cluster := h.Topology
-	renewal := h.Live.NetworkRenewal(h.host, cluster.NetworkName())
-	noReplace, err := preventReplacement(ctx, name, "the network "+cluster.NetworkName(),
-		h.Live.InUse(h.host, cluster.NetworkName()), false)
-	if err != nil {
-		return nil, err
-	}
-	// A stash is a Pulumi resource that stores a value in the state, such as the stack's owner or its secrets.
-	// Depending on the stashes makes Pulumi delete them last, so that an interrupted destroy can be resumed.
-	opts := append(slices.Clip(h.resourceOpts), noReplace, pulumi.DependsOn(h.stashes), ignoreNetworkDefaults)
-	// renewal is a new label value that forces Pulumi to replace a lost network. The new network has a
-	// different ID, so Pulumi can delete the old network afterwards. If the network is not lost, renewal is
-	// empty and the labels are ignored.
-	if renewal == "" {
-		opts = append(opts, ignoreLabels)
-	}
-	var array docker.NetworkLabelArray
-	for key, value := range h.resourceLabels("", renewal, nil) {
-		array = append(array, docker.NetworkLabelArgs{Label: key, Value: value})
-	}
-	return docker.NewNetwork(ctx, name, &docker.NetworkArgs{
-		Name:   pulumi.String(cluster.NetworkName()),
-		Driver: pulumi.String("bridge"),
-		Labels: array,
-	}, opts...)
-}
-
-// checkEngine waits until Pulumi has created the network of a cluster without hosts, and verifies that the
-// network is on the engine that Warren inspected. No other Docker object is declared before this check.
-func (d *deployment) checkEngine(ctx *pulumi.Context, network *docker.Network) error {
-	id, err := internals.UnsafeAwaitOutput(ctx.Context(), network.ID())
-	if err != nil {
-		return fmt.Errorf("waiting for the network of cluster %s: %w", d.Topology.Stack, err)
-	}
-	// The ID is unknown in a preview that would create the network.
-	if !id.Known {
-		return nil
-	}
-	return d.Live.CheckEngine(ctx.Context(), d.Engines[0], d.Topology, string(id.Value.(pulumi.ID)))
-}
-
-// newVolume declares a volume of the stack.
-func (h *dockerHost) newVolume(
-	ctx *pulumi.Context, resourceName, name, role string, extra labels, opts ...pulumi.ResourceOption,
-) (*docker.Volume, error) {
-	renewal := h.Live.VolumeRenewal(h.host, name)
-	noReplace, err := preventReplacement(ctx, resourceName, "the volume "+name, h.Live.InUse(h.host, name),
-		h.Live.KeepsDataIn(h.Topology, name))
-	if err != nil {
-		return nil, err
-	}
-	// The ID of a volume is its name, so a lost volume has the same ID as its replacement. Pulumi must
-	// therefore delete the lost volume before it creates the replacement. That also removes the containers
-	// that used the volume from the state.
-	renewalOption := pulumi.DeleteBeforeReplace(true)
-	if renewal == "" {
-		renewalOption = ignoreLabels
-	}
-	var array docker.VolumeLabelArray
-	for key, value := range h.resourceLabels(role, renewal, extra) {
-		array = append(array, docker.VolumeLabelArgs{Label: key, Value: value})
-	}
-	return docker.NewVolume(ctx, resourceName, &docker.VolumeArgs{Name: pulumi.String(name), Labels: array},
-		append(slices.Clip(opts), renewalOption, noReplace, pulumi.DependsOn(h.stashes))...)
-}
-
-// ignoreNetworkDefaults prevents Pulumi from replacing a network because of the defaults that an engine
-// adds to it, such as IPv6.
-var ignoreNetworkDefaults = pulumi.IgnoreChanges([]string{"ipv6", "ipamConfigs", "ipamOptions", "options"})
-
-// ignoreLabels is the option for a network or volume that already exists. Docker cannot change labels, so
-// any difference would replace the network with all its containers, or the volume with its data.
-var ignoreLabels = pulumi.IgnoreChanges([]string{"labels"})

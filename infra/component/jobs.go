@@ -16,33 +16,6 @@ import (
 // inputs have changed or because package preflight has changed its generation, a label that exists only to
 // force a replacement.
 
-// newJoinJob declares the job that makes a node a member of the cluster, with its replicas online. The job
-// also installs the node's certificates and the administrator user, so these can change without a restart
-// of the node. A label contains the ID of the node's container, which makes the job run again whenever that
-// container is replaced.
-func newJoinJob(
-	ctx *pulumi.Context, name string, args nodeArgs, n *Node, opts ...pulumi.ResourceOption,
-) (*docker.Container, error) {
-	cluster := args.Topology
-	desired := plan.Desired{
-		Scope: plan.ScopeJoin, Self: plan.NodeName(args.node.NodeName()), Nodes: nodesFor(cluster, args.node),
-		Address: cluster.Host(args.node.Host).Address,
-	}
-	files := docker.ContainerUploadArray{
-		secretFile(topology.UploadedDefinitionsPath, args.administratorDefinitions),
-	}
-	if n.TLSVolume != nil {
-		files = append(files, args.TLS.tlsFiles(cluster, args.node)...)
-	}
-	containerName := cluster.JoinJobName(args.node)
-	job := args.agentJob(containerName, topology.JoinJobHost(args.node), desired, files)
-	job.Volumes = tlsMount(n.TLSVolume)
-	job.Labels = args.containerLabels(topology.RoleJoinJob,
-		args.Live.AgentJobGeneration(args.node.Host, containerName, desired),
-		labels{topology.LabelNode: pulumi.String(args.node.Name), topology.LabelNodeContainer: n.Container.ID()})
-	return args.newContainer(ctx, name, job, nil, opts...)
-}
-
 // newReconcileJob declares the job that runs after all nodes have joined, and makes the cluster's
 // membership match the stack. It adds missing replicas to queues and streams, removes the members that are
 // no longer in the stack, and enables the feature flags that came with an upgrade. If a node cannot be

@@ -16,6 +16,8 @@ import (
 // because the load balancer does not use any property of the node resources. Changing HAProxy's
 // configuration does not replace the container either, because that would close every connection. Instead,
 // HAProxy receives the configuration through a volume and reloads it.
+//
+// [render.HAProxyConf] generates that configuration from topology/render/templates/haproxy.cfg.tmpl.
 type LoadBalancer struct {
 	pulumi.ResourceState
 

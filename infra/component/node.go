@@ -1,8 +1,6 @@
 package component
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -10,15 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	cerrdefs "github.com/containerd/errdefs"
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/agent/node"
 	"warren/infra/preflight"
-	"warren/internal/datadir"
-	"warren/internal/engine"
-	"warren/internal/observe"
 	"warren/internal/plan"
 	"warren/topology"
 	"warren/topology/render"
@@ -123,123 +117,6 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 	})
 }
 
-// removeOldContainer prepares a node for a new container. It first tests the new settings on the trial
-// node, a short-lived node outside the cluster. It then waits until the planner allows the node to stop,
-// stops the node gracefully, and removes its container. During a preview, it only checks that the planner
-// does not refuse the replacement.
-func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Context) error {
-	cluster := a.Topology
-	if err := a.Live.CheckReplace(cluster, a.node); err != nil {
-		return err
-	}
-	if pulumiCtx.DryRun() {
-		return nil
-	}
-	if err := a.runTrial(ctx, pulumiCtx); err != nil {
-		return err
-	}
-
-	oldEngine := a.engine
-	oldHost, moves := a.Live.MovesFrom(a.node)
-	if moves {
-		docker, err := engine.Connect(oldHost)
-		if err != nil {
-			return err
-		}
-		defer docker.Close()
-		oldEngine = docker
-	}
-	containerName := cluster.ContainerName(a.node)
-	nodeGuard := a.newGuard(oldEngine, containerName)
-	defer nodeGuard.Close()
-	if old, err := oldEngine.Inspect(ctx, containerName); !cerrdefs.IsNotFound(err) {
-		var guard observe.Guard
-		if err != nil || !a.isRepair(old.State.Status) {
-			if err := a.acquireLock(pulumiCtx); err != nil {
-				return fmt.Errorf("%s was not restarted: %w", a.node.Name, err)
-			}
-			guard = nodeGuard
-		}
-		if err := a.Live.AwaitSafeToStop(ctx, a.Engines, cluster, a.group, a.node, guard); err != nil {
-			return err
-		}
-	}
-
-	// The old join job must not act on the node while it is being replaced.
-	if _, err := stopContainer(ctx, oldEngine, cluster.JoinJobName(a.node), cluster.Stack, a.Owner); err != nil {
-		return err
-	}
-	if err := nodeGuard.Renew(ctx); err != nil {
-		return fmt.Errorf("%s was not restarted: %w. Run `pulumi up` again; it resumes from here", a.node.Name, err)
-	}
-	if moves {
-		if err := a.stopForMove(ctx, oldEngine); err != nil {
-			return err
-		}
-	}
-	if err := removeContainer(ctx, oldEngine, containerName, cluster.Stack, a.Owner); err != nil {
-		return err
-	}
-
-	// Live.Last is the last deployment, so this is the node's data directory on its previous host, if it had
-	// one.
-	oldDirectory := a.Live.Last.Data[a.node.Name].Path
-	if oldDirectory == "" || !moves {
-		return nil
-	}
-	// The node is about to become a voter on another host, so it must never start with its old data again.
-	return datadir.Host{Docker: oldEngine, Image: cluster.Image, Owner: a.Owner}.Retire(ctx, oldDirectory)
-}
-
-// stopForMove stops a node whose data is about to be deleted from its old host. If the other nodes turn out
-// not to have that data, for example because a client has just declared a classic queue, it starts the node
-// again and returns an error.
-func (a nodeArgs) stopForMove(ctx context.Context, oldEngine *engine.Client) error {
-	old, err := stopContainer(ctx, oldEngine, a.Topology.ContainerName(a.node), a.Topology.Stack, a.Owner)
-	if err != nil {
-		return err
-	}
-	err = a.Live.AwaitDisposable(ctx, a.Engines, a.Topology, a.node.Name)
-	if err == nil {
-		return nil
-	}
-	err = fmt.Errorf("%w. Fix the cause or restore the previous settings, and deploy again", err)
-	if old != nil && old.State.Running {
-		return errors.Join(err, oldEngine.Start(context.WithoutCancel(ctx), old.ID))
-	}
-	return err
-}
-
-// baseContainerArgs returns the container arguments that a node and its trial node share.
-func (a nodeArgs) baseContainerArgs(cluster *topology.Cluster) *docker.ContainerArgs {
-	openFiles := a.openFiles(a.node)
-	return &docker.ContainerArgs{
-		Image:    a.image,
-		Hostname: pulumi.String(a.node.Name),
-		// The agent switches to the rabbitmq user after it has made the files readable for that user.
-		User: pulumi.String("root"),
-		Envs: agentEnvironment(cluster, desiredAtStart(cluster, a.node, a.hadData),
-			topology.ToolArgsVariable, render.ToolArgs(cluster),
-			topology.ErlangArgsVariable, render.ErlangArgs(cluster),
-			topology.ModulesVariable, render.ErlangModules(cluster, a.selfTest)),
-		Uploads: append(slices.Concat(interNodeOptions(cluster), pluginFiles(cluster), customFiles(cluster)),
-			readableSecretFile(topology.RabbitMQConfPath, render.RabbitMQConf(cluster, a.node)),
-			readableSecretFile(topology.AdvancedConfigPath, render.AdvancedConfig(cluster, a.node)),
-			publicFile(topology.EnabledPluginsPath, render.EnabledPlugins(cluster)),
-			secretFile(topology.CookiePath, a.Secrets.ErlangCookie),
-			secretFile(topology.UploadedDefinitionsPath, a.bootDefinitions),
-			a.agentFile(),
-		),
-		Ulimits: docker.ContainerUlimitArray{docker.ContainerUlimitArgs{
-			Name: pulumi.String("nofile"), Soft: pulumi.Int(openFiles), Hard: pulumi.Int(openFiles),
-		}},
-		Memory: mebibytes(cluster.MemoryLimit.Bytes()),
-		// Setting both limits to the same value disables swap. A broker that swaps fails slowly.
-		MemorySwap:   mebibytes(cluster.MemoryLimit.Bytes()),
-		Capabilities: serverCapabilities(),
-	}
-}
-
 // newNodeContainer declares the container that runs a node. Pulumi calls removeOld before it creates the
 // container.
 func newNodeContainer(
@@ -288,39 +165,34 @@ func newNodeContainer(
 	}, opts...)
 }
 
-// dataMounts returns the mounts for a node's volume and, if it has one, its data directory.
-func dataMounts(volume *docker.Volume, directory string) docker.ContainerVolumeArray {
-	if directory == "" {
-		return docker.ContainerVolumeArray{
-			docker.ContainerVolumeArgs{VolumeName: volume.Name, ContainerPath: pulumi.String(topology.DataPath)},
-		}
+// baseContainerArgs returns the container arguments that a node and its trial node share.
+func (a nodeArgs) baseContainerArgs(cluster *topology.Cluster) *docker.ContainerArgs {
+	openFiles := a.openFiles(a.node)
+	return &docker.ContainerArgs{
+		Image:    a.image,
+		Hostname: pulumi.String(a.node.Name),
+		// The agent switches to the rabbitmq user after it has made the files readable for that user.
+		User: pulumi.String("root"),
+		Envs: agentEnvironment(cluster, desiredAtStart(cluster, a.node, a.hadData),
+			topology.ToolArgsVariable, render.ToolArgs(cluster),
+			topology.ErlangArgsVariable, render.ErlangArgs(cluster),
+			topology.ModulesVariable, render.ErlangModules(cluster, a.selfTest)),
+		Uploads: append(slices.Concat(interNodeOptions(cluster), pluginFiles(cluster), customFiles(cluster)),
+			readableSecretFile(topology.RabbitMQConfPath, render.RabbitMQConf(cluster, a.node)),
+			readableSecretFile(topology.AdvancedConfigPath, render.AdvancedConfig(cluster, a.node)),
+			publicFile(topology.EnabledPluginsPath, render.EnabledPlugins(cluster)),
+			secretFile(topology.CookiePath, a.Secrets.ErlangCookie),
+			secretFile(topology.UploadedDefinitionsPath, a.bootDefinitions),
+			a.agentFile(),
+		),
+		Ulimits: docker.ContainerUlimitArray{docker.ContainerUlimitArgs{
+			Name: pulumi.String("nofile"), Soft: pulumi.Int(openFiles), Hard: pulumi.Int(openFiles),
+		}},
+		Memory: mebibytes(cluster.MemoryLimit.Bytes()),
+		// Setting both limits to the same value disables swap. A broker that swaps fails slowly.
+		MemorySwap:   mebibytes(cluster.MemoryLimit.Bytes()),
+		Capabilities: serverCapabilities(),
 	}
-	// Mounting the directory by its HostPath lets the container start even if the disk that holds the
-	// directory is not mounted on the host. The agent then exits, and the engine keeps restarting the
-	// container until the disk is back. The engine would not retry a container that failed to start.
-	return docker.ContainerVolumeArray{
-		docker.ContainerVolumeArgs{
-			HostPath: pulumi.String(directory), ContainerPath: pulumi.String(topology.DataPath),
-		},
-		docker.ContainerVolumeArgs{VolumeName: volume.Name, ContainerPath: pulumi.String(topology.NodeVolumePath)},
-	}
-}
-
-// placeData creates the node's data directory, or moves its data, while the node has no container.
-func (a nodeArgs) placeData(ctx *pulumi.Context, n *Node) error {
-	request, needed := a.Live.DataRequest(a.Topology, a.node)
-	if !needed || ctx.DryRun() {
-		return nil
-	}
-	host := datadir.Host{Docker: a.engine, Image: a.Topology.Image, Owner: a.Owner}
-	err := host.Place(ctx.Context(), request, func(text string) {
-		_ = ctx.Log.Info(text, &pulumi.LogArgs{Resource: n}) // A logging error must not fail the deployment.
-	})
-	if err != nil {
-		return fmt.Errorf("%s is stopped, and no data was lost: %w. Fix the cause or restore the old "+
-			"dataDirectory, and deploy again", a.node.Name, err)
-	}
-	return nil
 }
 
 // desiredAtStart returns the desired state for the agent that runs a node. It only lists the node itself

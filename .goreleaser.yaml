@@ -7,7 +7,7 @@ snapshot:
   version_template: "{{ .Env.VERSION }}"
 env: [CGO_ENABLED=0, GOWORK=off, GOFLAGS=-buildvcs=false]
 before:
-  hooks: [go run ./infra/agentbinary/embed]
+  hooks: [go run ./internal/agentbinary/embed]
 builds:
   - main: ./cmd/warren
     goos: [linux, darwin]

@@ -72,11 +72,11 @@ down: tools bin/warren ## delete the cluster with all its messages
 	@bin/warren down --stack $(STACK) $(call flag,LOST,--lost)
 
 .PHONY: verify
-verify: fault-tools bin/warren ## inject each fault into the running cluster and check the results; writes report/
+verify: bin/warren ## check that the running cluster survives a stopped, a killed and a partitioned node
 	@bin/warren verify --stack $(STACK) --report report
 
 .PHONY: soak
-soak: fault-tools bin/warren ## inject random faults for HOURS hours (default 1); SEED=n repeats a run
+soak: bin/warren ## inject random faults for HOURS hours (default 1); SEED=n repeats a run
 	@bin/warren soak --stack $(STACK) --report report --for $(or $(HOURS),1)h $(if $(SEED),--seed $(SEED))
 
 .PHONY: bench
@@ -91,7 +91,7 @@ unit: ## run the unit tests, which do not need Docker
 .PHONY: examples
 examples: ## vet and test the examples
 	@for module in examples/*/go.mod; do \
-		go -C "$${module%/go.mod}" vet ./...; \
+		go -C "$${module%/go.mod}" vet -tags cluster ./...; \
 		go -C "$${module%/go.mod}" test ./...; \
 	done
 

@@ -207,7 +207,6 @@ func checkProtection(r *operator) {
 	_, err = r.Pulumi.Up(t.Context(), optup.Replace([]string{"**::rabbit*-data"}))
 	require.ErrorContains(t, err, "-data is in use and cannot be replaced")
 	assert.Equal(t, before, r.NodeIDs())
-	r.Configure(map[string]any{"warren:protect": false})
 	// The refused commands have deleted nothing, except for the resource in the state that represents the
 	// application's definitions. That resource is a Stash, which only stores a value in the state, and it is
 	// the only one that the next deployment creates.
@@ -216,6 +215,8 @@ func checkProtection(r *operator) {
 	changes := *result.Summary.ResourceChanges
 	assert.Equal(t, map[string]int{"create": 1, "same": changes["same"]}, changes)
 	assert.Regexp(t, "Stash application created", result.StdOut)
+	r.Configure(map[string]any{"warren:protect": false})
+	r.MustUp()
 }
 
 // scale adds a fourth node and removes it again.

@@ -26,6 +26,9 @@ const (
 	// LabelOwner identifies the Pulumi state that created a container, volume or network. The value differs
 	// between clones of the project, and changes when a lost state is replaced by a new one.
 	LabelOwner = "warren.owner"
+	// LabelProtected is "true" on the reconcile job of a protected stack, so that outputs from before the stack
+	// was protected can be recognized. It is not on the nodes, because changing a label replaces the container.
+	LabelProtected = "warren.protected"
 	// LabelArchive identifies the backup archive that a volume was restored from.
 	LabelArchive = "warren.archive"
 	// LabelOpenFiles is the open file limit of a node's container. It is 0 if the limit for the node's host

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"warren/verify"
 	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
@@ -31,7 +32,7 @@ The exit status is 1 if a history fails the check.`,
 	}
 }
 
-// checkHistories checks saved histories and prints the results. It returns errVerificationFailed unless
+// checkHistories checks saved histories and prints the results. It returns verify.ErrFailed unless
 // they all pass.
 func (o *options) checkHistories(out io.Writer, files []string) error {
 	expectations := map[string]checker.Expectation{}
@@ -51,8 +52,5 @@ func (o *options) checkHistories(out io.Writer, files []string) error {
 	if err := o.print(out, results, func() error { return report.Print(out, run) }); err != nil {
 		return err
 	}
-	if run.Status() != report.Passed {
-		return errVerificationFailed
-	}
-	return nil
+	return verify.Verdict(run)
 }

@@ -11,8 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/infra/deploy"
-	"warren/internal/disruption"
-	"warren/internal/progress"
 	"warren/internal/project"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -149,27 +147,6 @@ func (o *options) withCluster(run clusterFunc) func(*cobra.Command, []string) er
 		defer c.Close()
 		return run(cmd, c, args)
 	}
-}
-
-// openForFaults is like open, for commands that inject faults. It refuses a protected stack, and holds the
-// stack's lock until the caller closes the cluster.
-func (o *options) openForFaults(ctx context.Context) (*cluster.Cluster, error) {
-	c, err := o.open(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if c.Outputs().Protected {
-		defer c.Close()
-		return nil, fmt.Errorf("stack %s is protected, so nothing was changed. This command injects "+
-			"faults, which disrupts all clients and puts %s at risk. To allow that, set `warren:protect: false` in "+
-			"Pulumi.%[1]s.yaml and run `warren up --stack %[1]s`", c.Stack(), c.DescribeMessages(ctx))
-	}
-	err = c.DisruptionLock().Acquire(ctx, disruption.FaultTest, progress.To(os.Stderr))
-	if err != nil {
-		c.Close()
-		return nil, err
-	}
-	return c, nil
 }
 
 // print writes value as JSON if --json is set. Otherwise it calls printText.

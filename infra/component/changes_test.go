@@ -42,7 +42,7 @@ func TestContainersReplacedByAChange(t *testing.T) {
 		{"an option of the log driver", topology.Config{},
 			topology.Config{LogOptions: map[string]string{"max-size": "1m"}},
 			"reconcile haproxy haproxy-config " + nodes + " " + joins},
-		{"the protection", topology.Config{}, topology.Config{Protect: new(false)}, ""},
+		{"the protection", topology.Config{}, topology.Config{Protect: new(false)}, "reconcile"},
 		{"more nodes", topology.Config{}, topology.Config{Nodes: topology.NodesConfig{Count: 5}},
 			"reconcile haproxy-config " + joins},
 		{"a port of the load balancer", topology.Config{},

@@ -9,8 +9,8 @@ import (
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/infra/agentbinary"
 	"warren/infra/preflight"
+	"warren/internal/agentbinary"
 	"warren/internal/engine"
 	"warren/internal/tempnode"
 	"warren/topology"

@@ -14,8 +14,8 @@ import (
 
 	"warren/definitions"
 	"warren/definitions/live"
-	"warren/infra/agentbinary"
 	"warren/infra/preflight"
+	"warren/internal/agentbinary"
 	"warren/internal/disruption"
 	"warren/internal/engine"
 	"warren/internal/progress"

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/agentbinary"
+	"warren/internal/agentbinary"
 	"warren/internal/engine"
 	"warren/test/enginetest"
 	"warren/test/pulumitest"

@@ -32,8 +32,12 @@ func (h *dockerHost) newReconcileJob(
 	}
 	job := h.agentJob(cluster.ReconcileJobName(), topology.ReconcileJobHost, desired,
 		h.TLS.reconcileFiles(cluster))
+	extra := labels{}
+	if cluster.Protected {
+		extra[topology.LabelProtected] = pulumi.String("true")
+	}
 	job.Labels = h.containerLabels(topology.RoleReconcileJob,
-		h.Live.AgentJobGeneration(cluster.ReconcileJobHostName(), cluster.ReconcileJobName(), desired), nil)
+		h.Live.AgentJobGeneration(cluster.ReconcileJobHostName(), cluster.ReconcileJobName(), desired), extra)
 	lockForScaleIn := func() error { return h.lockForScaleIn(ctx) }
 	// The reconcile job of the previous deployment may be on another host, and must not run at the same time
 	// as the new job. The previous job needs no graceful shutdown, so Pulumi can delete it first.

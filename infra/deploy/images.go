@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,7 +12,6 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"warren/images"
-	"warren/infra/agentbinary"
 	"warren/infra/preflight"
 	"warren/internal/engine"
 	"warren/internal/parallel"
@@ -79,38 +76,12 @@ func (s *Stack) ensureImages(ctx context.Context, images ...string) error {
 }
 
 // buildImages runs images/build for some of Warren's own images. In a project created by `warren init`, it
-// first extracts the embedded images directory.
+// uses the embedded copy of that script.
 func (s *Stack) buildImages(ctx context.Context, docker *engine.Client, references []string) error {
-	dir := filepath.Join(s.root, "images")
-	args := []string{"build"}
-	for _, reference := range references {
-		args = append(args, strings.TrimPrefix(reference, topology.ImagePrefix))
-	}
 	if s.settings.standalone {
-		dir = filepath.Join(s.root, ".warren", "build", "images")
-		info, err := docker.Info(ctx)
-		if err != nil {
-			return err
-		}
-		if err := os.RemoveAll(dir); err != nil {
-			return err
-		}
-		if err := os.CopyFS(dir, images.Files); err != nil {
-			return err
-		}
-		// The images that inject faults need one of Warren's own programs in their build directory.
-		for _, name := range args[1:] {
-			image, _, _ := strings.Cut(name, ":")
-			if program, needed := agentbinary.FaultTools[image]; needed {
-				file := filepath.Join(dir, image, path.Base(program))
-				if err := agentbinary.Write(ctx, program, info.Architecture, file); err != nil {
-					return err
-				}
-			}
-		}
+		return images.Build(ctx, docker, references, s.opts.Stdout)
 	}
-	build := exec.CommandContext(ctx, "bash", args...)
-	build.Dir = dir
+	build := images.Command(ctx, filepath.Join(s.root, "images"), references)
 	build.Stdout = s.opts.Stdout
 	build.Stderr = s.opts.Stderr
 	return build.Run()

@@ -38,7 +38,7 @@ const (
 )
 
 // FaultTest is the activity of the commands that inject faults.
-const FaultTest = "`warren verify` or `warren soak`"
+const FaultTest = "a fault test such as `warren verify`"
 
 // unknownHolder describes a holder that is just acquiring or releasing the lock.
 const unknownHolder = "another command"

@@ -170,6 +170,7 @@ func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name stri
 	for _, r := range rows {
 		rig.clients = append(rig.clients, r.client)
 	}
+	f.Check = nil // A benchmark measures a slow failover instead of rejecting it.
 	// hold is how long the fault lasts. Zero selects the default.
 	var hold time.Duration
 	switch name {

@@ -17,8 +17,8 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/topology"
+	"warren/verify"
 	"warren/verify/fault"
-	"warren/verify/scenario"
 	"warren/verify/traffic"
 )
 
@@ -45,7 +45,12 @@ func (b *Bench) clusterUnderTest(ctx context.Context) (*cluster.Cluster, error) 
 	if err != nil {
 		return nil, err
 	}
-	if b.testedCluster, err = cluster.Open(outputs); err != nil {
+	if outputs.Stack == scratchName {
+		return nil, fmt.Errorf("stack %s is reserved, because the benchmarks deploy and delete it: measure "+
+			"another stack, such as dev", scratchName)
+	}
+	b.testedCluster, err = verify.Open(ctx, outputs, func(line string) { b.logf("%s", line) })
+	if err != nil {
 		return nil, err
 	}
 	if err := b.prepareTestedCluster(ctx); err != nil {
@@ -59,22 +64,6 @@ func (b *Bench) clusterUnderTest(ctx context.Context) (*cluster.Cluster, error) 
 
 func (b *Bench) prepareTestedCluster(ctx context.Context) error {
 	c := b.testedCluster
-	switch {
-	case c.Stack() == scratchName:
-		return fmt.Errorf("stack %s is reserved, because the benchmarks deploy and delete it: measure another "+
-			"stack, such as dev",
-			scratchName)
-	case c.Outputs().Protected:
-		return fmt.Errorf("stack %s is protected, and the benchmarks would disrupt it: to allow that, set "+
-			"`warren:protect: false` in Pulumi.%[1]s.yaml and run `warren up --stack %[1]s`", c.Stack())
-	}
-	report := func(line string) { b.logf("%s", line) }
-	if err := c.DisruptionLock().Acquire(ctx, "a benchmark", report); err != nil {
-		return err
-	}
-	if err := scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal); err != nil {
-		return fmt.Errorf("healing the faults of a previous run: %w", err)
-	}
 	if err := deleteBenchmarkQueues(ctx, c); err != nil {
 		return err
 	}

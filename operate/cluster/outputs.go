@@ -161,7 +161,13 @@ func runPulumiStack(ctx context.Context, root, stack string, args ...string) ([]
 // DecodeOutputs decodes stack outputs in the format of `pulumi stack output --json --show-secrets`.
 func DecodeOutputs(r io.Reader) (topology.Outputs, error) {
 	var outputs topology.Outputs
-	if err := json.NewDecoder(r).Decode(&outputs); err != nil {
+	err := json.NewDecoder(r).Decode(&outputs)
+	// Pulumi also replaces secret lists with this text. The decoder then fails, but still fills in the password.
+	if outputs.Password == "[secret]" {
+		return outputs, errors.New("the secrets in the stack outputs are hidden: read the outputs with `pulumi " +
+			"stack output --json --show-secrets`")
+	}
+	if err != nil {
 		return outputs, fmt.Errorf("decoding the stack outputs: %w", err)
 	}
 	if len(outputs.Nodes) == 0 && len(outputs.AMQPURLs) > 0 {

@@ -1,6 +1,7 @@
 package enginetest
 
 import (
+	"cmp"
 	"fmt"
 	"testing"
 
@@ -37,9 +38,11 @@ func Nodes(health ...string) []container.Summary {
 }
 
 // Open returns a handle to a stack with the given configuration. If the configuration has no hosts, the
-// handle connects to the Fake whose Start method was called last, because Start sets DOCKER_HOST.
+// handle connects to the Fake whose Start method was called last, because Start sets DOCKER_HOST. The stack
+// is not protected, unless the configuration says so.
 func Open(t *testing.T, config topology.Config) *cluster.Cluster {
 	t.Helper()
+	config.Protect = cmp.Or(config.Protect, new(false))
 	stack, err := stackconfig.New(Stack, config)
 	require.NoError(t, err)
 	c, err := cluster.Open(stack.Outputs(topology.Secrets{}))

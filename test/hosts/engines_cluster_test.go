@@ -73,8 +73,8 @@ func restartEngines(l *hosts.Lab, name string, targets ...hosts.Host) fault.Faul
 	return fault.Fault{
 		Name: name, Description: "The Docker engines of hosts are restarted while their containers are running.",
 		Requires: func(*cluster.Cluster) error { return nil },
-		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (*fault.Injection, error) {
-			return fault.Inject(ctx, name, func(ctx context.Context) error {
+		Inject: func(ctx context.Context, c *cluster.Cluster, _ fault.Target) (*fault.Injection, error) {
+			return fault.Inject(ctx, c, name, func(ctx context.Context) error {
 				return parallel.Each(targets, func(h hosts.Host) error { return l.RestartEngine(ctx, h) })
 			}, func(context.Context) error { return nil })
 		},

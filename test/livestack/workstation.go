@@ -82,7 +82,7 @@ func BuildRelease(t *testing.T, dir string, flags ...string) string {
 
 	// Take a file lock, because the embedded programs are written into the repository, and the tests of
 	// several packages may do that at the same time.
-	lock, err := os.Open(filepath.Join(root, "infra", "agentbinary"))
+	lock, err := os.Open(filepath.Join(root, "internal", "agentbinary"))
 	require.NoError(t, err)
 	defer lock.Close()
 	require.NoError(t, syscall.Flock(int(lock.Fd()), syscall.LOCK_EX))
@@ -94,7 +94,7 @@ func BuildRelease(t *testing.T, dir string, flags ...string) string {
 		require.NoError(t, err, "%s", output)
 	}
 	if !programsEmbedded {
-		runGo("run", "./infra/agentbinary/embed", runtime.GOARCH)
+		runGo("run", "./internal/agentbinary/embed", runtime.GOARCH)
 		programsEmbedded = true
 	}
 	file := filepath.Join(dir, "warren")

@@ -18,7 +18,7 @@ import (
 func LoseMessageStore(ctx context.Context, c *cluster.Cluster, target fault.Target) (
 	*fault.Injection, error) {
 	node := target.Node
-	return fault.Inject(ctx, "lost the message store of "+node.Name,
+	return fault.Inject(ctx, c, "lost the message store of "+node.Name,
 		func(ctx context.Context) error {
 			if err := c.Kill(ctx, node.Container); err != nil {
 				return err

@@ -17,6 +17,33 @@ import (
 // haproxyContainer returns the name of the load balancer's container.
 func haproxyContainer(c *cluster.Cluster) string { return c.Outputs().LoadBalancer.Container }
 
+// checkRoutedAround returns nil if no load balancer offers the victims of a fault to AMQP clients, and if
+// another node takes their place. The traffic alone cannot show this, because its clients may have been
+// connected to other nodes all along, and because they reconnect until they reach a node that works.
+func checkRoutedAround(ctx context.Context, c *cluster.Cluster, injection *Injection) error {
+	hasAlternative := false
+	for _, balancer := range c.LoadBalancers() {
+		servers, err := c.ServersOf(ctx, balancer)
+		if err != nil {
+			return err
+		}
+		for _, node := range c.Nodes() {
+			isOffered := slices.ContainsFunc(servers, func(s cluster.Server) bool {
+				return s.Proxy == "amqp" && s.Name == node.Name && s.Up()
+			})
+			if isOffered && slices.Contains(injection.Nodes, node) {
+				return fmt.Errorf("the load balancer %s still sends clients to %s", balancer.Container, node.Name)
+			}
+			hasAlternative = hasAlternative || isOffered
+		}
+	}
+	hasMajority := 2*len(injection.Nodes) < len(c.Nodes())
+	if hasMajority && !hasAlternative {
+		return fmt.Errorf("no load balancer has a node that can take the place of %s", nameList(injection.Nodes))
+	}
+	return nil
+}
+
 // reloadInterval is the time between two reloads.
 const reloadInterval = 2 * time.Second
 
@@ -28,7 +55,7 @@ func reloadLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (*Inj
 	loopCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var loop sync.WaitGroup
 	var reloadErr error
-	return Inject(ctx, fmt.Sprintf("reloaded the load balancer every %s", reloadInterval),
+	return Inject(ctx, c, fmt.Sprintf("reloaded the load balancer every %s", reloadInterval),
 		func(ctx context.Context) error {
 			if err := reloadHAProxy(ctx, c); err != nil {
 				return err

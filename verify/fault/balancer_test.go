@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/operate/cluster"
 	"warren/test/enginetest"
 	"warren/topology"
 )
@@ -49,4 +51,28 @@ func TestReloadIsDetectedByNewHAProxyProcess(t *testing.T) {
 	require.ErrorContains(t, reloadHAProxy(ctx, c), "HAProxy has no new process (7, 1001)")
 	assert.NotContains(t, engine.Requests(), "POST /containers/"+haproxyContainer(c)+"/kill",
 		"the reload must not use docker kill, which disables the container's restart policy")
+}
+
+func TestLoadBalancerMustRouteAroundTheVictim(t *testing.T) {
+	check := func(victimStatus, peerStatus string) error {
+		stats := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintln(w, "# pxname,svname,status,type,mode,scur,stot,check_status,check_desc,last_chk,last_agt")
+			for _, row := range []string{
+				"amqp,rabbit1," + victimStatus, "amqp,rabbit2," + peerStatus, "accepting,rabbit1,UP",
+			} {
+				fmt.Fprintln(w, row+",2,tcp,0,0,,,,")
+			}
+		}))
+		defer stats.Close()
+		c, err := cluster.Open(topology.Outputs{
+			ManagementURL: stats.URL, StatsURL: stats.URL + "/", LoadBalancers: make([]topology.LoadBalancerOutput, 1),
+			Nodes: []topology.NodeOutput{{Name: "rabbit1"}, {Name: "rabbit2"}, {Name: "rabbit3"}},
+		})
+		require.NoError(t, err)
+		defer c.Close()
+		return checkRoutedAround(t.Context(), c, &Injection{Nodes: c.Nodes()[:1]})
+	}
+	assert.NoError(t, check("DOWN (agent)", "UP"))
+	assert.ErrorContains(t, check("UP 1/3", "UP"), "still sends clients to rabbit1")
+	assert.ErrorContains(t, check("DOWN", "DOWN"), "take the place of rabbit1")
 }

@@ -44,6 +44,9 @@ type Fault struct {
 	Requires func(*cluster.Cluster) error
 	// Inject breaks the cluster.
 	Inject Injector
+	// Check, if it is set, is an additional condition that must become true while the fault is in effect. Before
+	// a scenario heals the fault, it calls Check until it returns nil, and fails if that takes too long.
+	Check func(context.Context, *cluster.Cluster, *Injection) error
 
 	// change is the change that the fault makes inside nodes, if any. HealAll uses it to undo the change. See
 	// withChange.
@@ -83,6 +86,16 @@ func (f Fault) Available(c *cluster.Cluster) error {
 
 // All returns all faults that a user can select by name.
 func All() []Fault { return slices.Concat(Standard(), Storage(), Harmless(), HostFaults()) }
+
+// Basic returns the faults that are worth injecting after every deployment of a stack: a follower stops, the
+// leader is killed, and the leader is partitioned. On several hosts, the leader's whole host is partitioned.
+func Basic(outputs topology.Outputs) []Fault {
+	names := []string{"follower-stopped", "leader-killed", "leader-isolated"}
+	if len(outputs.Hosts) > 0 {
+		names = []string{"follower-stopped", "leader-killed", "host-isolated"}
+	}
+	return slices.DeleteFunc(All(), func(f Fault) bool { return !slices.Contains(names, f.Name) })
+}
 
 // HostFaults returns the faults that affect whole hosts.
 func HostFaults() []Fault { return slices.Clone(hostFaults) }

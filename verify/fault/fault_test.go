@@ -34,7 +34,8 @@ func TestFaultsAreComplete(t *testing.T) {
 func TestFaultsSpareWhatTheyDoNotTouch(t *testing.T) {
 	// These faults affect only a node that does not lead the queue, and therefore spare the queue's own node.
 	// The faults of the load balancer spare all nodes.
-	followerFaults := regexp.MustCompile(`^(follower-killed|node-reset|volume-lost|clock-.*|.*-bit-flipped)$`)
+	followerFaults := regexp.MustCompile(
+		`^(follower-(killed|stopped)|node-reset|volume-lost|clock-.*|.*-bit-flipped)$`)
 	for _, f := range All() {
 		var want checker.Spared
 		switch {
@@ -88,4 +89,20 @@ func TestFaultsThatNeedMoreNodesAreNotAvailable(t *testing.T) {
 	f, err := Find("majorities-ring")
 	require.NoError(t, err)
 	assert.EqualError(t, f.Available(c), "needs 5 nodes, but the stack has 2")
+}
+
+func TestFaultsRefuseAProtectedStack(t *testing.T) {
+	c, err := cluster.Open(topology.Outputs{ManagementURL: "http://127.0.0.1:1", Protected: true})
+	require.NoError(t, err)
+	defer c.Close()
+	for _, name := range []string{
+		"all-nodes-killed", "everyone-blinks", "everyone-starved", "raft-chaos", "all-power-lost",
+		"load-balancer-reloading", "hosts-5ms-apart",
+	} {
+		f, err := Find(name)
+		require.NoError(t, err)
+		_, err = f.Inject(t.Context(), c, Target{})
+		require.ErrorIs(t, err, ErrProtected, name)
+	}
+	assert.ErrorIs(t, UseFaultyDisks(t.Context(), c), ErrProtected)
 }

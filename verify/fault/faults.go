@@ -13,14 +13,14 @@ import (
 // containers. withChange does the same for a change to nodes that is recorded so that it can be undone.
 // Sparing names the part of the cluster that the fault leaves untouched.
 
-// expectWithin limits the pause in publisher confirms. A path is a way for clients to connect: through the
+// ExpectWithin limits the pause in publisher confirms. A path is a way for clients to connect: through the
 // load balancer, to any node, or to one particular node. At least one path must confirm again within
 // anyPathLimit. The two paths that can fail over, history.LoadBalancer and history.AnyNode, must each
 // confirm again within failoverLimit.
 //
 // The limits assume that nodes detect each other's failure quickly, as they do by default, and include a
 // margin. They are extended on a slow machine. See checker.ScaleLimit.
-func expectWithin(anyPathLimit, failoverLimit time.Duration) checker.Expectation {
+func ExpectWithin(anyPathLimit, failoverLimit time.Duration) checker.Expectation {
 	return checker.Expectation{MaxOutage: map[string]time.Duration{
 		"": anyPathLimit, history.AnyNode: failoverLimit, history.LoadBalancer: failoverLimit,
 	}}
@@ -40,7 +40,7 @@ var expectNoConfirms = checker.Expectation{NoConfirms: true}
 // unsynced data.
 var expectUnsyncedLost = checker.Expectation{NoConfirms: true, UnsyncedLost: true}
 
-// expectOnHosts is the counterpart of expectWithin for a stack on several hosts. failoverLimit limits
+// expectOnHosts is the counterpart of ExpectWithin for a stack on several hosts. failoverLimit limits
 // the pause in confirms for clients that have several endpoints. virtualAddressLimit limits it for clients
 // that use only the virtual address, the IP address that moves between the load balancers.
 func expectOnHosts(failoverLimit, virtualAddressLimit time.Duration) checker.Expectation {
@@ -107,16 +107,26 @@ var networkOverlap = Overlap{Group: usesNetwork, Shortest: 5 * time.Second, Long
 // processFaults kill, freeze or restart processes.
 var processFaults = []Fault{
 	{
+		Name:        "follower-stopped",
+		Description: "A follower of the queue is stopped (SIGTERM). The load balancer must route around it.",
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
+		Alerts:      nodeDown,
+		Requires:    needsNodes(3),
+		Inject:      on(follower, stop),
+		Check:       checkRoutedAround,
+	},
+	{
 		Name:        "leader-killed",
-		Description: "The queue's leader is killed (SIGKILL).",
-		Expect:      expectWithin(5*time.Second, 10*time.Second),
+		Description: "The queue's leader is killed (SIGKILL). The load balancer must route around it.",
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
 		Alerts:      nodeDown,
 		Inject:      on(leader, kill),
+		Check:       checkRoutedAround,
 	},
 	{
 		Name:        "follower-killed",
 		Description: "A follower of the queue is killed (SIGKILL).",
-		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      nodeDown,
 		Inject:      on(follower, kill),
 	},
@@ -135,7 +145,7 @@ var processFaults = []Fault{
 		Name:        "leader-killed-without-dns",
 		Description: "The leader is killed, and DNS lookups of its name from the other nodes get no response.",
 		Hold:        20 * time.Second,
-		Expect:      expectWithin(5*time.Second, 10*time.Second),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
 		Alerts:      nodeDown,
 		Requires:    needsNodesAndTools(3),
 		Inject:      on(leader, killWithoutDNS),
@@ -143,7 +153,7 @@ var processFaults = []Fault{
 	{
 		Name:        "leader-stopped",
 		Description: "The leader's container is stopped gracefully (SIGTERM), so the node drains and shuts down.",
-		Expect:      expectWithin(5*time.Second, 10*time.Second),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
 		Alerts:      nodeDown,
 		Inject:      on(leader, stop),
 	},
@@ -151,14 +161,14 @@ var processFaults = []Fault{
 		Name:        "leader-paused",
 		Description: "All processes of the leader are paused. Its connections stay open but unresponsive.",
 		Hold:        12 * time.Second,
-		Expect:      expectWithin(15*time.Second, 20*time.Second),
+		Expect:      ExpectWithin(15*time.Second, 20*time.Second),
 		Alerts:      nodeDown.Allowing("NodesSeparated"),
 		Inject:      on(leader, pause),
 	},
 	Fault{
 		Name:        "app-stopped",
 		Description: "RabbitMQ is stopped on the leader (rabbitmqctl stop_app). Its Erlang VM keeps running.",
-		Expect:      expectWithin(5*time.Second, 10*time.Second),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
 		Alerts:      nodeDown,
 	}.withChange(leader, appStopped),
 	{
@@ -180,7 +190,7 @@ var processFaults = []Fault{
 		Name: "rolling-restart",
 		Description: "Every node is restarted gracefully, one at a time, each after the previous node has " +
 			"recovered.",
-		Expect:       expectWithin(5*time.Second, 10*time.Second),
+		Expect:       ExpectWithin(5*time.Second, 10*time.Second),
 		StaysHealthy: true,
 		Requires:     needsNodes(3),
 		Inject:       on(allNodes, restart),
@@ -201,19 +211,21 @@ var processFaults = []Fault{
 // networkFaults partition or degrade the network between the nodes.
 var networkFaults = []Fault{
 	{
-		Name:        "leader-isolated",
-		Description: "The leader is partitioned from its peers. Clients and the load balancer can still reach it.",
-		Hold:        15 * time.Second,
-		Expect:      expectWithin(20*time.Second, 30*time.Second),
-		Alerts:      partitioned.Allowing("NothingConfirmed"),
-		Requires:    needsNodesAndTools(3),
-		Inject:      on(leader, isolate),
+		Name: "leader-isolated",
+		Description: "The leader is partitioned from its peers. The load balancer can still reach it, and must " +
+			"route around it.",
+		Hold:     15 * time.Second,
+		Expect:   ExpectWithin(20*time.Second, 30*time.Second),
+		Alerts:   partitioned.Allowing("NothingConfirmed"),
+		Requires: needsNodesAndTools(3),
+		Inject:   on(leader, isolate),
+		Check:    checkRoutedAround,
 	},
 	{
 		Name:        "follower-isolated",
 		Description: "A follower is partitioned from its peers. Clients and the load balancer can still reach it.",
 		Hold:        15 * time.Second,
-		Expect:      expectWithin(20*time.Second, 30*time.Second),
+		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
 		Requires:    needsNodesAndTools(3),
 		Inject:      on(follower, isolate),
@@ -222,7 +234,7 @@ var networkFaults = []Fault{
 		Name:        "pair-cut",
 		Description: "The first two nodes are partitioned from each other. The other nodes can still reach both.",
 		Hold:        15 * time.Second,
-		Expect:      expectWithin(20*time.Second, 30*time.Second),
+		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
 		Requires:    needsNodesAndTools(3),
 		Inject:      partitionPair,
@@ -231,7 +243,7 @@ var networkFaults = []Fault{
 		Name:        "majorities-ring",
 		Description: "Every node can reach a majority, but no two nodes reach the same majority.",
 		Hold:        15 * time.Second,
-		Expect:      expectWithin(30*time.Second, 45*time.Second),
+		Expect:      ExpectWithin(30*time.Second, 45*time.Second),
 		Alerts:      partitioned,
 		Requires:    needsNodesAndTools(minRingNodes),
 		Inject:      partitionRing,
@@ -240,7 +252,7 @@ var networkFaults = []Fault{
 		Name:        "one-way-loss",
 		Description: "All packets from the leader to its peers are dropped. It still receives their packets.",
 		Hold:        15 * time.Second,
-		Expect:      expectWithin(20*time.Second, 30*time.Second),
+		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
 		Requires:    needsNodesAndTools(3),
 		Inject:      on(leader, dropOutgoing),
@@ -250,7 +262,7 @@ var networkFaults = []Fault{
 		Description: "The leader and the load balancer are partitioned from each other. The nodes can still " +
 			"reach each other.",
 		Hold:         10 * time.Second,
-		Expect:       expectWithin(5*time.Second, 10*time.Second).Sparing(checker.AllNodes),
+		Expect:       ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.AllNodes),
 		Alerts:       checker.MustFire("ServerDown", checker.AfterRestart),
 		StaysHealthy: true,
 		Requires:     needsNodesAndTools(2),
@@ -260,7 +272,7 @@ var networkFaults = []Fault{
 		Name:         "slow-network",
 		Description:  "A round trip between any two nodes takes 200 ms.",
 		Hold:         10 * time.Second,
-		Expect:       expectWithin(10*time.Second, 15*time.Second),
+		Expect:       ExpectWithin(10*time.Second, 15*time.Second),
 		StaysHealthy: true,
 		Overlap:      networkOverlap,
 		Requires:     needsNodesAndTools(2),
@@ -270,7 +282,7 @@ var networkFaults = []Fault{
 		Name:         "packet-loss",
 		Description:  "One in ten packets between any two nodes is lost.",
 		Hold:         10 * time.Second,
-		Expect:       expectWithin(15*time.Second, 20*time.Second),
+		Expect:       ExpectWithin(15*time.Second, 20*time.Second),
 		Alerts:       mayLookPartitioned,
 		StaysHealthy: true,
 		Overlap:      networkOverlap,
@@ -312,14 +324,14 @@ var membershipFaults = []Fault{
 	Fault{
 		Name:        "node-reset",
 		Description: "A follower is reset (rabbitmqctl reset). It leaves the cluster, loses its data, and rejoins.",
-		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      dataLost,
 		Requires:    needsNodes(3),
 	}.withChange(follower, nodeReset),
 	Fault{
 		Name:        "volume-lost",
 		Description: "A follower is killed and comes back with an empty volume.",
-		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      dataLost,
 		Requires:    needsNodesAndTools(3),
 	}.withChange(follower, volumeLost),
@@ -327,7 +339,7 @@ var membershipFaults = []Fault{
 		Name:        "cookie-changed",
 		Description: "The Erlang cookie of a follower is changed, so its peers reject its connections.",
 		Hold:        10 * time.Second,
-		Expect:      expectWithin(20*time.Second, 30*time.Second),
+		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
 		Requires:    needsNodes(3),
 	}.withChange(follower, cookieChanged),
@@ -340,7 +352,7 @@ var overloadFaults = []Fault{
 	{
 		Name:         "leader-blinks",
 		Description:  "All processes of the leader are paused for a tenth of a second.",
-		Expect:       expectWithin(5*time.Second, 10*time.Second),
+		Expect:       ExpectWithin(5*time.Second, 10*time.Second),
 		StaysHealthy: true,
 		Inject:       on(leader, pauseFor(100*time.Millisecond)),
 	},
@@ -348,7 +360,7 @@ var overloadFaults = []Fault{
 		Name: "everyone-blinks",
 		Description: "All processes of all nodes are paused for two seconds, as when their virtual machine is " +
 			"migrated.",
-		Expect:       expectWithin(10*time.Second, 15*time.Second),
+		Expect:       ExpectWithin(10*time.Second, 15*time.Second),
 		StaysHealthy: true,
 		Inject:       on(allNodes, pauseFor(2*time.Second)),
 	},
@@ -356,7 +368,7 @@ var overloadFaults = []Fault{
 		Name:        "leader-paused-long",
 		Description: "All processes of the leader are paused for two minutes, so its peers consider it down.",
 		Hold:        2 * time.Minute,
-		Expect:      expectWithin(15*time.Second, 20*time.Second),
+		Expect:      ExpectWithin(15*time.Second, 20*time.Second),
 		Alerts:      nodeDown.Allowing("NodesSeparated", "ServerDown"),
 		Inject:      on(leader, pause),
 	},
@@ -364,7 +376,7 @@ var overloadFaults = []Fault{
 		Name:        "minority-paused",
 		Description: "All processes are paused on as many nodes as the queue can lose without losing its quorum.",
 		Hold:        12 * time.Second,
-		Expect:      expectWithin(15*time.Second, 20*time.Second),
+		Expect:      ExpectWithin(15*time.Second, 20*time.Second),
 		// This fault pauses two of five nodes. An application's queue with three replicas may have two of them on
 		// those nodes, and then has no leader.
 		Alerts:   nodeDown.Allowing("NodesSeparated", "ServerDown", "QueueWithoutLeader"),
@@ -431,7 +443,7 @@ var overloadFaults = []Fault{
 	{
 		Name:        "leader-out-of-memory",
 		Description: "The leader exceeds its container's memory limit, and the kernel kills it.",
-		Expect:      expectWithin(5*time.Second, 10*time.Second).WithSlowOnset(), // see docs/outages.md
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).WithSlowOnset(), // see docs/outages.md
 		Alerts:      checker.MayFire("NodeDown", "MemoryAlarm"),
 		Requires:    needsMemoryLimit,
 		Inject:      on(leader, runOutOfMemory),
@@ -442,7 +454,7 @@ var overloadFaults = []Fault{
 		Name:         "packets-duplicated",
 		Description:  "One in ten packets between any two nodes arrives twice.",
 		Hold:         10 * time.Second,
-		Expect:       expectWithin(10*time.Second, 15*time.Second),
+		Expect:       ExpectWithin(10*time.Second, 15*time.Second),
 		StaysHealthy: true,
 		Overlap:      networkOverlap,
 		Requires:     needsNodesAndTools(2),
@@ -452,7 +464,7 @@ var overloadFaults = []Fault{
 		Name:         "packets-reordered",
 		Description:  "One in four packets between any two nodes is overtaken by later packets.",
 		Hold:         10 * time.Second,
-		Expect:       expectWithin(10*time.Second, 15*time.Second),
+		Expect:       ExpectWithin(10*time.Second, 15*time.Second),
 		Alerts:       mayLookPartitioned,
 		StaysHealthy: true,
 		Overlap:      networkOverlap,
@@ -463,7 +475,7 @@ var overloadFaults = []Fault{
 		Name:         "packets-corrupted",
 		Description:  "One in twenty packets between any two nodes arrives with a flipped bit.",
 		Hold:         10 * time.Second,
-		Expect:       expectWithin(15*time.Second, 20*time.Second),
+		Expect:       ExpectWithin(15*time.Second, 20*time.Second),
 		Alerts:       mayLookPartitioned,
 		StaysHealthy: true,
 		Requires:     needsNodesAndTools(2),
@@ -518,7 +530,7 @@ var storageFaults = []Fault{
 		Description: "The leader's machine loses power, and the leader's unsynced writes are lost.",
 		// The limits are longer than for "leader-killed", because the leader's disk hangs from the moment that
 		// its power is cut until the node is killed.
-		Expect: expectWithin(15*time.Second, 20*time.Second),
+		Expect: ExpectWithin(15*time.Second, 20*time.Second),
 		Alerts: nodeDown,
 		Inject: on(leader, damageDisks("cut the power of %s", losePower)),
 	},
@@ -540,7 +552,7 @@ var storageFaults = []Fault{
 		Name: "write-torn",
 		Description: "The leader's machine loses power in the middle of a write, so only half of it reaches the " +
 			"write-ahead log.",
-		Expect: expectWithin(15*time.Second, 20*time.Second),
+		Expect: ExpectWithin(15*time.Second, 20*time.Second),
 		Alerts: nodeDown,
 		Inject: on(leader, damageDisks("tore a write on %s", tearWrite)),
 	},
@@ -554,28 +566,28 @@ var storageFaults = []Fault{
 	{
 		Name:        "journal-bit-flipped",
 		Description: "A follower is killed, a bit in its write-ahead log is flipped, and it is restarted.",
-		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
 		Inject:      on(follower, damageDisks("flipped a bit in the write-ahead log of %s", flipWAL)),
 	},
 	{
 		Name:        "segment-bit-flipped",
 		Description: "A follower is killed, a bit in a segment file of a queue is flipped, and it is restarted.",
-		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
 		Inject:      on(follower, damageDisks("flipped a bit in a segment file of %s", flipSegment)),
 	},
 	{
 		Name:        "snapshot-bit-flipped",
 		Description: "A follower is killed, a bit in a snapshot of a queue is flipped, and it is restarted.",
-		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
 		Inject:      on(follower, damageDisks("flipped a bit in a snapshot of %s", flipSnapshot)),
 	},
 	{
 		Name:        "metadata-bit-flipped",
 		Description: "A follower is killed, a bit in its metadata store is flipped, and it is restarted.",
-		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
 		Inject:      on(follower, damageDisks("flipped a bit in the metadata store of %s", flipMetadata)),
 	},
@@ -583,21 +595,21 @@ var storageFaults = []Fault{
 		Name:        "sync-a-little-slow",
 		Description: "Each sync on the leader's disk takes 10 ms longer.",
 		Hold:        10 * time.Second,
-		Expect:      expectWithin(5*time.Second, 10*time.Second),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
 		Inject:      on(leader, damageDisks("slowed the syncs of %s by 10 ms", slowSyncs(10*time.Millisecond))),
 	},
 	{
 		Name:        "sync-slow",
 		Description: "Each sync on the leader's disk takes 200 ms longer.",
 		Hold:        10 * time.Second,
-		Expect:      expectWithin(5*time.Second, 10*time.Second),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
 		Inject:      on(leader, damageDisks("slowed the syncs of %s by 200 ms", slowSyncs(200*time.Millisecond))),
 	},
 	{
 		Name:        "sync-very-slow",
 		Description: "Each sync on the leader's disk takes 2 s longer.",
 		Hold:        12 * time.Second,
-		Expect:      expectWithin(10*time.Second, 15*time.Second),
+		Expect:      ExpectWithin(10*time.Second, 15*time.Second),
 		Alerts:      badDiskUnnoticed,
 		Inject:      on(leader, damageDisks("slowed the syncs of %s by 2 s", slowSyncs(2*time.Second))),
 	},
@@ -650,14 +662,14 @@ var harmlessFaults = []Fault{
 		Name:        history.Nothing,
 		Description: "Nothing is done for ten minutes.",
 		Hold:        10 * time.Minute,
-		Expect:      expectWithin(5*time.Second, 10*time.Second),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
 		Inject:      doNothing,
 	},
 	{
 		Name:        "short-pause",
 		Description: "All processes of the leader are paused for two seconds, which must not count as a failure.",
 		Hold:        30 * time.Second,
-		Expect:      expectWithin(5*time.Second, 10*time.Second),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
 		Inject:      on(leader, pauseFor(2*time.Second)),
 	},
 }
@@ -700,6 +712,7 @@ var hostFaults = []Fault{
 		Alerts:   hostDown,
 		Requires: needsOutsideMachine,
 		Inject:   isolateHost,
+		Check:    checkRoutedAround,
 	},
 	{
 		Name:        "zone-isolated",

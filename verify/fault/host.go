@@ -25,11 +25,6 @@ func needsHosts(c *cluster.Cluster) error {
 		ctx, cancel := context.WithTimeout(context.Background(), effectTimeout)
 		defer cancel()
 		err := checkImage(ctx, c.DockerOn(h.Name), topology.NetworkToolsImage)
-		// The tools image may have been built only on this machine, and not yet copied to the hosts.
-		if errors.Is(err, errNoImage) {
-			err = fmt.Errorf("%w %s: run `warren images --fault-tools --stack %s`",
-				errNoImage, topology.NetworkToolsImage, c.Stack())
-		}
 		if err != nil {
 			return fmt.Errorf("host %s: %w", h.Name, err)
 		}

@@ -41,7 +41,7 @@ func bareHosts(t *testing.T, labName string) (*hosts.Lab, *cluster.Cluster) {
 			Name: h.Name, Engine: h.Engine, Address: h.Address.String(), Zone: string(rune('a' + i/2)),
 		})
 	}
-	stack, err := stackconfig.New("bare", topology.Config{Hosts: hosts})
+	stack, err := stackconfig.New("bare", topology.Config{Hosts: hosts, Protect: new(false)})
 	require.NoError(t, err)
 	c, err := cluster.Open(stack.Outputs(topology.Secrets{}))
 	require.NoError(t, err)
@@ -144,19 +144,19 @@ func TestHostPowerFaults(t *testing.T) {
 		awaitFakeNode(t, h)
 	}
 
-	powerOff, err := takeHostOffline(t.Context(), hosts[0], "off", "powered off host h1")
+	powerOff, err := takeHostOffline(t.Context(), c, hosts[0], "off", "powered off host h1")
 	require.NoError(t, err)
 	require.Error(t, l.Hosts[0].Dial(t.Context(), topology.AgentPort))
 	err = c.DockerOn("h1").Ping(t.Context())
 	require.Error(t, err, "the host's engine must be down")
 	require.NoError(t, l.Hosts[1].Dial(t.Context(), topology.AgentPort), "the other hosts must stay up")
-	_, err = takeHostOffline(t.Context(), hosts[0], "off", "powered off host h1 again")
+	_, err = takeHostOffline(t.Context(), c, hosts[0], "off", "powered off host h1 again")
 	require.Error(t, err, "powering off a host that is already off must fail")
 	require.NoError(t, powerOff.Heal(t.Context()),
 		"healing succeeds even though the failed injection already healed the host")
 	awaitFakeNode(t, l.Hosts[0])
 
-	unplugged, err := takeHostOffline(t.Context(), hosts[1], "unplug", "unplugged host h2")
+	unplugged, err := takeHostOffline(t.Context(), c, hosts[1], "unplug", "unplugged host h2")
 	require.NoError(t, err)
 	err = c.DockerOn("h2").Ping(t.Context())
 	require.NoError(t, err, "the host's engine must keep running")
@@ -167,9 +167,9 @@ func TestHostPowerFaults(t *testing.T) {
 	require.NoError(t, restarted.Heal(t.Context()))
 
 	t.Log("faults left behind by a killed run are healed")
-	_, err = takeHostOffline(t.Context(), hosts[0], "off", "powered off host h1")
+	_, err = takeHostOffline(t.Context(), c, hosts[0], "off", "powered off host h1")
 	require.NoError(t, err)
-	_, err = takeHostOffline(t.Context(), hosts[1], "unplug", "pulled the cable of host h2")
+	_, err = takeHostOffline(t.Context(), c, hosts[1], "unplug", "pulled the cable of host h2")
 	require.NoError(t, err)
 	require.NoError(t, healHosts(t.Context(), c))
 	for _, h := range l.Hosts {

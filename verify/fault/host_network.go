@@ -59,7 +59,17 @@ func isolateHost(ctx context.Context, c *cluster.Cluster, target Target) (*Injec
 	description := fmt.Sprintf("partitioned host %s (running %s), which had the leader of %s, from all other "+
 		"hosts", host.Name,
 		describeServices(c, host.Name), target.Queue)
-	return isolateHosts(ctx, c, description, func(h topology.Host) bool { return h.Name == host.Name })
+	injection, err := isolateHosts(ctx, c, description,
+		func(h topology.Host) bool { return h.Name == host.Name })
+	if err != nil {
+		return nil, err
+	}
+	for _, node := range c.Nodes() {
+		if node.Host == host.Name {
+			injection.Nodes = append(injection.Nodes, node)
+		}
+	}
+	return injection, nil
 }
 
 // isolateZone partitions the hosts in the leader's zone from the hosts in other zones.
@@ -88,7 +98,7 @@ func isolateHosts(
 	if len(isolated) == 0 || len(others) == 0 {
 		return nil, errors.New("cannot partition the hosts: all of them are on the same side")
 	}
-	return Inject(ctx, description, func(ctx context.Context) error {
+	return Inject(ctx, c, description, func(ctx context.Context) error {
 		err := parallel.Each(isolated, func(h topology.Host) error {
 			args := append([]string{hostRuleComment}, hostAddresses(others)...)
 			_, err := shellOn(c, h).run(ctx, hostCutScript, args...)
@@ -113,7 +123,7 @@ func delayHosts(delay time.Duration) Injector {
 	return func(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
 		hosts := c.Outputs().Hosts
 		description := fmt.Sprintf("increased the round-trip time between all hosts to %s", 2*delay)
-		return Inject(ctx, description, func(ctx context.Context) error {
+		return Inject(ctx, c, description, func(ctx context.Context) error {
 			err := parallel.Each(hosts, func(h topology.Host) error {
 				args := append([]string{hostRuleComment, strconv.Itoa(hostQueueNumber), delay.String()},
 					hostAddresses(otherHosts(hosts, h))...)

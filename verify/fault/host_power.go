@@ -94,7 +94,7 @@ func powerOffLeaderHost(ctx context.Context, c *cluster.Cluster, target Target) 
 	if err != nil {
 		return nil, err
 	}
-	return takeHostOffline(ctx, host, "off",
+	return takeHostOffline(ctx, c, host, "off",
 		fmt.Sprintf("powered off host %s (running %s), which had the leader of %s",
 			host.Name, describeServices(c, host.Name), target.Queue))
 }
@@ -109,7 +109,7 @@ func powerOffVirtualAddressHost(ctx context.Context, c *cluster.Cluster, _ Targe
 	}
 	for _, host := range outputs.Hosts {
 		if host.Address == holder.address {
-			return takeHostOffline(ctx, host, "off", fmt.Sprintf("powered off host %s (running %s), which had the "+
+			return takeHostOffline(ctx, c, host, "off", fmt.Sprintf("powered off host %s (running %s), which had the "+
 				"address %s", host.Name, describeServices(c, host.Name), outputs.VirtualAddress))
 		}
 	}
@@ -122,20 +122,20 @@ func unplugHost(ctx context.Context, c *cluster.Cluster, target Target) (*Inject
 	if err != nil {
 		return nil, err
 	}
-	return takeHostOffline(ctx, host, "unplug", fmt.Sprintf("unplugged host %s (running %s), which had the "+
+	return takeHostOffline(ctx, c, host, "unplug", fmt.Sprintf("unplugged host %s (running %s), which had the "+
 		"leader of %s", host.Name, describeServices(c, host.Name), target.Queue))
 }
 
 // takeHostOffline runs a warren-lab command that makes a host unreachable, and waits until it no longer
 // responds.
 func takeHostOffline(
-	ctx context.Context, host topology.Host, command, description string,
+	ctx context.Context, c *cluster.Cluster, host topology.Host, command, description string,
 ) (*Injection, error) {
 	h, err := findLabHost(ctx, host.Address)
 	if err != nil {
 		return nil, err
 	}
-	return Inject(ctx, description, func(ctx context.Context) error {
+	return Inject(ctx, c, description, func(ctx context.Context) error {
 		if err := h.ping(ctx); err != nil {
 			return fmt.Errorf("host %s was not responding before the fault: %w", host.Name, err)
 		}
@@ -175,7 +175,7 @@ func restartEngineOf(
 		return nil, fmt.Errorf("host %s has no node", host.Name)
 	}
 	node := c.Nodes()[i]
-	return Inject(ctx, description, func(ctx context.Context) error {
+	return Inject(ctx, c, description, func(ctx context.Context) error {
 		before, err := c.Inspect(ctx, node.Container)
 		if err != nil {
 			return err

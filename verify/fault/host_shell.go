@@ -74,7 +74,7 @@ func (s hostShell) containers(ctx context.Context) ([]container.Summary, error) 
 // runRulesScript runs hostFindScript or hostClearScript, and returns the script's output: the packet
 // filters that faults have added and that are still on the host.
 func (s hostShell) runRulesScript(ctx context.Context, script string) (string, error) {
-	if err := checkImage(ctx, s.docker, topology.NetworkToolsImage); errors.Is(err, errNoImage) {
+	if err := checkImage(ctx, s.docker, topology.NetworkToolsImage); errors.As(err, &MissingImageError{}) {
 		return "", nil // Without the image, no fault can have added filters.
 	}
 	return s.run(ctx, script, hostRuleComment)

@@ -33,6 +33,8 @@ type Target struct {
 type Injection struct {
 	// Description records what was done, such as "killed rabbit2, which led ha_queue".
 	Description string
+	// Nodes lists the nodes that were chosen as victims, for Fault.Check. It may be empty.
+	Nodes []topology.NodeOutput
 	// Undo reverts the fault. It is called by Heal.
 	Undo func(context.Context) error
 	// HealingNote records anything found during healing that belongs in the report. It is usually empty.
@@ -68,30 +70,56 @@ func wrapEngineError(err error) error {
 	return fmt.Errorf("%w: %w", ErrAvailabilityUnknown, err)
 }
 
-// errNoImage means that a Docker engine does not have the tools image that a fault needs.
-var errNoImage = errors.New("missing image")
+// MissingImageError means that a Docker engine does not have the tools image that a fault needs.
+type MissingImageError struct {
+	// Image is the reference of the image.
+	Image string
+}
 
-// checkImage returns nil if a Docker engine has the given image. If the image is missing, the error matches
-// errNoImage and explains how to build it.
+func (e MissingImageError) Error() string {
+	return "missing image " + e.Image + ": run `warren images --fault-tools` for this stack"
+}
+
+// checkImage returns nil if a Docker engine has the given image, and a [MissingImageError] if it does not.
 func checkImage(ctx context.Context, docker *engine.Client, image string) error {
 	_, err := docker.ImageInspect(ctx, image)
 	if errdefs.IsNotFound(err) {
-		return fmt.Errorf("%w %s: run `warren images --fault-tools`", errNoImage, image)
+		return MissingImageError{image}
 	}
 	return wrapEngineError(err)
 }
 
+// ErrProtected means that a fault was refused because of warren:protect.
+var ErrProtected = errors.New("protected")
+
+// CheckUnprotected returns an error that matches [ErrProtected] if the outputs of c say that the stack is
+// protected. c is nil for a cluster that Warren did not deploy, which has no protection.
+func CheckUnprotected(ctx context.Context, c *cluster.Cluster) error {
+	if c == nil || !c.Outputs().Protected {
+		return nil
+	}
+	return fmt.Errorf("stack %s is %w, so nothing was changed. Injecting faults disrupts all clients and puts "+
+		"%s at risk. To allow that, set `warren:protect: false` in the stack's settings, and deploy it again",
+		c.Stack(), ErrProtected, c.DescribeMessages(ctx))
+}
+
 // Inject calls do to inject a fault, and returns an Injection that is undone by heal. If do fails, Inject
-// calls heal itself. If that fails too, the error matches ErrNotHealed.
+// calls heal itself. If that fails too, the error matches ErrNotHealed. If the stack is protected, Inject
+// calls neither function.
 func Inject(
-	ctx context.Context, description string, do, heal func(context.Context) error,
+	ctx context.Context, c *cluster.Cluster, description string, do, heal func(context.Context) error,
 ) (*Injection, error) {
 	injection := &Injection{Description: description, Undo: heal}
-	return injection.apply(ctx, do)
+	return injection.apply(ctx, c, do)
 }
 
 // apply is like Inject, for callers that update the Injection while it is injected or healed.
-func (i *Injection) apply(ctx context.Context, do func(context.Context) error) (*Injection, error) {
+func (i *Injection) apply(
+	ctx context.Context, c *cluster.Cluster, do func(context.Context) error,
+) (*Injection, error) {
+	if err := CheckUnprotected(ctx, c); err != nil {
+		return nil, err
+	}
 	err := do(ctx)
 	if err == nil {
 		return i, nil

@@ -17,7 +17,7 @@ func TestFailedInjectionIsHealed(t *testing.T) {
 	injectErr := errors.New("no effect")
 	healed := false
 	// The arguments are the fault's description, a function that injects it, and a function that heals it.
-	injection, err := Inject(t.Context(), "broke it",
+	injection, err := Inject(t.Context(), nil, "broke it",
 		func(context.Context) error { return injectErr },
 		func(context.Context) error {
 			healed = true
@@ -33,7 +33,7 @@ func TestFailedInjectionIsHealed(t *testing.T) {
 func TestFailedInjectionThatCannotBeHealedReturnsErrNotHealed(t *testing.T) {
 	injectErr := errors.New("no effect")
 	healErr := errors.New("stuck")
-	_, err := Inject(t.Context(), "broke it",
+	_, err := Inject(t.Context(), nil, "broke it",
 		func(context.Context) error { return injectErr },
 		func(context.Context) error { return healErr })
 	assert.ErrorIs(t, err, ErrNotHealed)
@@ -45,7 +45,7 @@ func TestFailedInjectionThatCannotBeHealedReturnsErrNotHealed(t *testing.T) {
 // is not affected by the interrupt.
 func TestFailedInjectionIsHealedAfterAnInterrupt(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
-	_, err := Inject(ctx, "broke it",
+	_, err := Inject(ctx, nil, "broke it",
 		func(ctx context.Context) error {
 			interrupt()
 			return ctx.Err()
@@ -58,7 +58,7 @@ func TestFailedInjectionIsHealedAfterAnInterrupt(t *testing.T) {
 
 func TestFailureToHealIsReported(t *testing.T) {
 	healErr := errors.New("stuck")
-	injection, err := Inject(t.Context(), "broke it",
+	injection, err := Inject(t.Context(), nil, "broke it",
 		func(context.Context) error { return nil },
 		func(context.Context) error { return healErr })
 	require.NoError(t, err)

@@ -46,7 +46,7 @@ func (f Fault) withChange(selectVictims selector, change nodeChange) Fault {
 // and could take effect after the fault was healed. The caller notices the cancellation afterwards, and
 // heals the fault.
 func (n nodeChange) inject(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
-	return Inject(ctx, v.describe(n.description),
+	return Inject(ctx, c, v.describe(n.description),
 		func(ctx context.Context) error {
 			limit := scaleTimeout(ctx, bootTimeout)
 			return wait.WithTimeout(context.WithoutCancel(ctx), limit, func(ctx context.Context) error {

@@ -49,7 +49,7 @@ func injectFilters(ctx context.Context, c *cluster.Cluster, description string, 
 			return parallel.Each(filters, func(f filter) error { return awaitReconnected(ctx, c, f) })
 		})
 	}
-	return injection.apply(ctx, func(ctx context.Context) error {
+	return injection.apply(ctx, c, func(ctx context.Context) error {
 		if err := applyFilters(ctx, c, filters, verify); err != nil {
 			return err
 		}

@@ -31,7 +31,7 @@ func kill(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error
 func injectContainerExit(
 	ctx context.Context, c *cluster.Cluster, v victims, description string, do func(context.Context) error,
 ) (*Injection, error) {
-	return Inject(ctx, description, do,
+	return Inject(ctx, c, description, do,
 		func(ctx context.Context) error { return startAll(ctx, c, v.containers...) })
 }
 
@@ -104,7 +104,7 @@ func stopNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 // pause freezes all processes in the containers until the fault is healed. Connections stay open, but peers
 // and clients receive nothing.
 func pause(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
-	return Inject(ctx, "paused "+v.name,
+	return Inject(ctx, c, "paused "+v.name,
 		func(ctx context.Context) error {
 			return parallel.Each(v.containers, func(name string) error {
 				if err := c.Pause(ctx, name); err != nil {
@@ -127,7 +127,7 @@ func pauseFor(length time.Duration) action {
 			Description: "paused " + v.name,
 			Undo:        func(ctx context.Context) error { return unpauseAll(ctx, c, v.containers) },
 		}
-		return i.apply(ctx, func(ctx context.Context) error {
+		return i.apply(ctx, c, func(ctx context.Context) error {
 			if err := parallel.Each(v.containers, func(name string) error { return c.Pause(ctx, name) }); err != nil {
 				return err
 			}

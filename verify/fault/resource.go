@@ -33,7 +33,7 @@ func throttle(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, e
 func ThrottleContainers(
 	ctx context.Context, c *cluster.Cluster, description string, names []string, share float64,
 ) (*Injection, error) {
-	return Inject(ctx, description,
+	return Inject(ctx, c, description,
 		func(ctx context.Context) error {
 			return parallel.Each(names, func(name string) error { return throttleContainer(ctx, c, name, share) })
 		},

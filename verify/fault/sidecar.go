@@ -32,7 +32,7 @@ func checkTools(ctx context.Context, c *cluster.Cluster, image string) error {
 // fault that needs the image can have left anything behind.
 func toolsUnavailable(ctx context.Context, c *cluster.Cluster, image string) bool {
 	err := checkTools(ctx, c, image)
-	return errors.Is(err, errNoImage) || errors.Is(err, errSeveralHosts)
+	return errors.As(err, &MissingImageError{}) || errors.Is(err, errSeveralHosts)
 }
 
 // labels returns the labels that identify a container that a fault starts. Pass an empty node if the

@@ -27,7 +27,7 @@ func damageDisks(description string, do diskFault) action {
 	return func(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 		i := &Injection{Description: fmt.Sprintf(description, v.name)}
 		i.Undo = func(ctx context.Context) error { return healDisks(ctx, c, v, i) }
-		return i.apply(ctx, func(ctx context.Context) error {
+		return i.apply(ctx, c, func(ctx context.Context) error {
 			evidence, err := do(ctx, c, v)
 			if err != nil {
 				return err

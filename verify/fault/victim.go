@@ -36,7 +36,11 @@ func on(selectVictims selector, do action) Injector {
 			return nil, err
 		}
 		v.randomSeed = target.Seed
-		return do(ctx, c, v)
+		injection, err := do(ctx, c, v)
+		if injection != nil {
+			injection.Nodes = v.nodes
+		}
+		return injection, err
 	}
 }
 

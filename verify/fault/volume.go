@@ -286,6 +286,9 @@ func runDiskTool(
 // The nodes that are not yet on a faulty disk are killed, all at once, and restarted. HealAll unmounts the
 // disks again.
 func UseFaultyDisks(ctx context.Context, c *cluster.Cluster) error {
+	if err := CheckUnprotected(ctx, c); err != nil {
+		return err
+	}
 	mounted, err := nodesOnFaultyDisks(ctx, c)
 	if err != nil {
 		return err

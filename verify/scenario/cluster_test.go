@@ -68,10 +68,12 @@ func runOnCluster(
 	return result, h
 }
 
+// These faults complement those that verify.Run injects by default.
+//
 //cluster:shared
 func TestShortSelectionPasses(t *testing.T) {
 	c := livetest.Open(t)
-	faults, err := Select(fault.All(), []string{"leader-killed", "pair-cut", "all-nodes-killed", "memory-alarm"})
+	faults, err := Select(fault.All(), []string{"pair-cut", "all-nodes-killed", "memory-alarm"})
 	require.NoError(t, err)
 	rig := newClusterRig(c)
 	dir := filepath.Join(cmp.Or(os.Getenv("WARREN_TEST_REPORT"), t.TempDir()), t.Name())
@@ -92,7 +94,9 @@ func TestShortSelectionPasses(t *testing.T) {
 			require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 			assert.Zero(t, result.Verdict.Lost.Count)
 			assert.Zero(t, result.Verdict.Unexpected.Count)
-			assert.Greater(t, result.Verdict.Acknowledged, 1000)
+			if result.Name != fault.Restart().Name { // The machine is measured with light traffic.
+				assert.Greater(t, result.Verdict.Acknowledged, 1000)
+			}
 			assert.NotZero(t, result.Recovery)
 			h, err := history.Load(filepath.Join(dir, result.HistoryFile))
 			require.NoError(t, err)

@@ -48,6 +48,17 @@ func (r ClusterRig) WithWorkload(w traffic.Workload) ClusterRig {
 	return r
 }
 
+// lightRate is a number of messages per second that is just enough to reveal gaps of a tenth of a second.
+const lightRate = 20
+
+// withLightTraffic returns a copy of the rig for measuring the speed of the machine. Heavy traffic would make
+// the machine appear slow, and so extend its own time limits. The copy uses only the first path, which is the
+// load balancer.
+func (r ClusterRig) withLightTraffic() ClusterRig {
+	r.Traffic = traffic.Config{Paths: r.Traffic.Paths[:1], Rate: min(r.Traffic.Rate, lightRate)}
+	return r.WithWorkload(traffic.DefaultWorkload())
+}
+
 // Limits returns the default limits. For a workload with many queues, the warm-up and the cool-down are
 // extended by the time needed to measure the confirm rate.
 func (r ClusterRig) Limits() Limits {

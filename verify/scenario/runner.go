@@ -33,6 +33,8 @@ type Limits struct {
 	// restart, are a long sequence of steps. The whole sequence must complete within Inject, and the fault
 	// applies its own timeout to each step.
 	Inject, Heal time.Duration
+	// Check is how long a fault's Check may keep failing after the fault has been held.
+	Check time.Duration
 	// Clear is the timeout for deleting the scenario's queues.
 	Clear time.Duration
 	// Settle is how long stopped producers wait for the outcome of the messages that they have published.
@@ -53,6 +55,7 @@ func DefaultLimits() Limits {
 		CoolDown: 2 * time.Second,
 		Inject:   30 * time.Minute,
 		Heal:     15 * time.Minute,
+		Check:    30 * time.Second,
 		Clear:    5 * time.Minute,
 		Settle:   40 * time.Second,
 		Drain:    2 * time.Minute,
@@ -67,6 +70,7 @@ func (l Limits) scaledTo(speed history.Speed) Limits {
 	l.Flow = checker.ScaleLimit(l.Flow, speed)
 	l.Inject = checker.ScaleLimit(l.Inject, speed)
 	l.Heal = checker.ScaleLimit(l.Heal, speed)
+	l.Check = checker.ScaleLimit(l.Check, speed)
 	l.Clear = checker.ScaleLimit(l.Clear, speed)
 	return l
 }
@@ -134,6 +138,9 @@ func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.H
 	if s.Rig != nil {
 		r.Rig = s.Rig
 	}
+	if rig, ok := r.Rig.(ClusterRig); ok && s.measuresSpeed {
+		r.Rig = rig.withLightTraffic()
+	}
 	result := report.Scenario{Name: s.Name, Description: s.Description, Started: time.Now()}
 	for _, step := range s.Steps {
 		availabilityErr := step.Fault.Available(r.Cluster)
@@ -198,6 +205,9 @@ type execution struct {
 // run runs all phases of the scenario, starting and ending with a healthy cluster. The phases are shown in
 // the report's plot.
 func (e *execution) run(ctx context.Context) (err error) {
+	if err := fault.CheckUnprotected(ctx, e.Cluster); err != nil {
+		return err
+	}
 	stopTicker := e.startProgressTicker()
 	defer stopTicker()
 
@@ -350,8 +360,18 @@ func (e *execution) injectAndHeal(ctx context.Context, step Step, target fault.T
 	if err := e.hold(ctx, step); err != nil {
 		return err
 	}
-	return e.awaitConfirms(ctx, step.Fault.Expect, injected)
+	if err := e.awaitConfirms(ctx, step.Fault.Expect, injected); err != nil {
+		return err
+	}
+	if step.Fault.Check == nil {
+		return nil
+	}
+	return wait.Within(ctx, e.Limits.Check, checkInterval, "the check of "+name+" to pass",
+		func(ctx context.Context) error { return step.Fault.Check(ctx, e.Cluster, injection) })
 }
+
+// checkInterval is the time between two calls of a fault's Check.
+const checkInterval = 500 * time.Millisecond
 
 // confirmPollInterval is how often awaitConfirms checks for new confirms.
 const confirmPollInterval = 50 * time.Millisecond

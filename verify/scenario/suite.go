@@ -25,7 +25,7 @@ type Suite struct {
 	Runner Runner
 	// Run is the initial report, which describes the stack. The suite adds the scenarios to it.
 	Run report.Run
-	// Dir is the directory in which the report is written.
+	// Dir is the directory in which the report is written. If it is empty, no files are written.
 	Dir string
 	// Before is called before each scenario. It may be nil.
 	Before func(context.Context) error
@@ -59,7 +59,8 @@ func NewRun(rig ClusterRig, seed uint64) report.Run {
 // current scenario and ends the run.
 //
 // A failed scenario is recorded in the results, and is not an error. An error means that the report is
-// incomplete, or that some scenarios were not run although none failed.
+// incomplete, or that some scenarios were not run although none failed. verify.Run returns an error in
+// all of these cases.
 func (s Suite) RunAll(ctx context.Context, scenarios iter.Seq[Scenario]) (run report.Run, err error) {
 	run = s.Run
 	s.Runner.Seed = run.Seed
@@ -112,7 +113,7 @@ func (s Suite) RunAll(ctx context.Context, scenarios iter.Seq[Scenario]) (run re
 			result.Smallest = s.shrink(ctx, scenario, result)
 		}
 
-		if result.Status() != report.Skipped {
+		if s.Dir != "" && result.Status() != report.Skipped {
 			result.HistoryFile = filepath.Join(historyDir, scenario.Name+".jsonl.gz")
 			if err := h.SaveIn(filepath.Clean(s.Dir), result.HistoryFile); err != nil {
 				return run, err
@@ -123,8 +124,10 @@ func (s Suite) RunAll(ctx context.Context, scenarios iter.Seq[Scenario]) (run re
 		if s.Annotate != nil {
 			s.Annotate(&run)
 		}
-		if err := report.Write(s.Dir, run); err != nil {
-			return run, err
+		if s.Dir != "" {
+			if err := report.Write(s.Dir, run); err != nil {
+				return run, err
+			}
 		}
 		if s.Done != nil {
 			s.Done(result)

@@ -11,10 +11,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/cluster"
+	"warren/topology"
 	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
 	"warren/verify/report"
+	"warren/verify/traffic"
 )
 
 // The random choices of a fault are derived from the seed of the run.
@@ -98,4 +100,46 @@ func TestLimitsScaleWithMeasuredSpeed(t *testing.T) {
 func TestSpeedIsZeroIfTheNodeDoesNotComeBack(t *testing.T) {
 	assert.Zero(t, measuredSpeed(history.History{}))
 	assert.Zero(t, measuredSpeed(history.History{Faults: []history.FaultWindow{{Begun: time.Second}}}))
+}
+
+func TestMachineIsMeasuredWithLightTraffic(t *testing.T) {
+	flood, err := traffic.FindWorkload("flood")
+	require.NoError(t, err)
+	heavy := ClusterRig{Traffic: traffic.Config{Paths: make([]traffic.Path, 7), Rate: 5000, Size: 1 << 20}}
+	want := traffic.Config{Paths: make([]traffic.Path, 1), Rate: lightRate, Workload: traffic.DefaultWorkload()}
+	assert.Equal(t, want, heavy.WithWorkload(flood).withLightTraffic().Traffic)
+}
+
+func TestCheckMustPassBeforeTheFaultIsHealed(t *testing.T) {
+	for passesAfter, want := range map[time.Duration]report.Status{
+		time.Second: report.Passed, time.Hour: report.Failed,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			start := time.Now()
+			injection := &fakeInjection{}
+			f := fakeFault("checked", injection, nil)
+			f.Check = func(context.Context, *cluster.Cluster, *fault.Injection) error {
+				assert.Zero(t, injection.healCount)
+				if time.Since(start) < passesAfter {
+					return assert.AnError
+				}
+				return nil
+			}
+			result, _ := fastRunner(&fakeRig{}).Run(t.Context(), Single(f, shortHold))
+			assert.Equal(t, want, result.Status(), result.Error)
+			assert.Equal(t, 1, injection.healCount)
+		})
+	}
+}
+
+func TestScenarioRefusesAProtectedStack(t *testing.T) {
+	c, err := cluster.Open(topology.Outputs{ManagementURL: "http://127.0.0.1:1", Protected: true})
+	require.NoError(t, err)
+	defer c.Close()
+	rig := &fakeRig{}
+	runner := fastRunner(rig)
+	runner.Cluster = c
+	result, _ := runner.Run(t.Context(), scenarioWithOutageLimit())
+	assert.Contains(t, result.Error, "is protected")
+	assert.Empty(t, rig.calls)
 }

@@ -8,7 +8,7 @@ import (
 	"log"
 	"os"
 
-	"warren/infra/agentbinary"
+	"warren/internal/agentbinary"
 )
 
 func main() {
@@ -16,7 +16,7 @@ func main() {
 	if len(architectures) == 0 {
 		architectures = []string{"amd64", "arm64"}
 	}
-	if err := agentbinary.Embed(context.Background(), "infra/agentbinary/programs",
+	if err := agentbinary.Embed(context.Background(), "internal/agentbinary/programs",
 		architectures...); err != nil {
 		log.Fatal(err)
 	}

@@ -21,7 +21,7 @@ import (
 )
 
 // modulePath is the path of Warren's module.
-var modulePath = strings.TrimSuffix(reflect.TypeFor[Binary]().PkgPath(), "/infra/agentbinary")
+var modulePath = strings.TrimSuffix(reflect.TypeFor[Binary]().PkgPath(), "/internal/agentbinary")
 
 // embedded contains the binaries of a release, named "<name>-<architecture>". It is nil in any other build.
 var embedded fs.FS

@@ -1,0 +1,76 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"warren/topology"
+	"warren/verify/report"
+	"warren/verify/scenario"
+)
+
+// minCommandHold is the shortest time for which the fault of [Commands] stays in effect.
+const minCommandHold = 10 * time.Second
+
+// Commands describes a fault as two shell commands. The zero value is no fault at all.
+type Commands struct {
+	// Inject causes the fault, and must succeed only if the fault has taken effect. Heal undoes it.
+	Inject, Heal string
+}
+
+// RunExternal is like [Run] for any RabbitMQ cluster, even one that Warren did not deploy. It runs a single
+// scenario, whose fault is given by commands, and ignores the options that select faults. Of the outputs, it
+// needs only AMQPURLs, with one URL for each node, and CACertificate if this machine does not trust the CA.
+func RunExternal(
+	ctx context.Context, outputs topology.Outputs, commands Commands, opts Options,
+) (report.Run, error) {
+	if err := opts.Validate(); err != nil {
+		return report.Run{}, err
+	}
+	opts = opts.withDefaults()
+	isStack := len(outputs.Nodes) > 0
+	if isStack {
+		outputs = outputs.AsAdministrator()
+	}
+	if isStack && commands.Inject != "" {
+		c, err := Open(ctx, outputs, opts.progress())
+		if err != nil {
+			return report.Run{}, err
+		}
+		defer c.Close()
+	}
+	rig, err := opts.newRemoteRig(outputs)
+	if err != nil {
+		return report.Run{}, err
+	}
+
+	runner := scenario.Runner{Rig: rig, Limits: scenario.DefaultLimits()}
+	runner.Limits.Drain = opts.DrainTimeout
+	suite := opts.withPrinter(scenario.Suite{Runner: runner, Run: rig.Run(), Dir: opts.ReportDir}, 1)
+	f := scenario.CommandFault(commands.Inject, commands.Heal, opts.Progress)
+	scenarios := []scenario.Scenario{scenario.Single(f, max(opts.Duration, minCommandHold))}
+	run, err := suite.RunAll(ctx, slices.Values(scenarios))
+	return run, conclude(ctx, run, err)
+}
+
+// newRemoteRig returns the traffic that the options describe, for a cluster that is only reached over AMQP.
+func (o Options) newRemoteRig(outputs topology.Outputs) (rig scenario.RemoteRig, err error) {
+	if len(outputs.AMQPURLs) == 0 {
+		return rig, errors.New("the outputs have no amqpUrls: add one URL for each node")
+	}
+	rig = scenario.RemoteRig{URIs: outputs.AMQPURLs, Rate: o.Rate, Size: o.Size}
+	rig.Workload, err = o.workload()
+	if err != nil {
+		return rig, err
+	}
+	rig.TLS, err = outputs.TLSConfig()
+	if err != nil {
+		return rig, err
+	}
+	if err := rig.Validate(); err != nil {
+		return rig, err
+	}
+	return rig, rig.Available()
+}

@@ -1,0 +1,30 @@
+package verify
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+
+	"github.com/pulumi/pulumi/sdk/v3/go/auto"
+
+	"warren/operate/cluster"
+	"warren/topology"
+)
+
+// DecodeOutputs reads what `pulumi stack output --json --show-secrets` prints.
+func DecodeOutputs(r io.Reader) (topology.Outputs, error) { return cluster.DecodeOutputs(r) }
+
+// AutomationOutputs converts the stack outputs that Pulumi's Automation API returns. A Pulumi program of your
+// own must export every element of the cluster's Outputs under its name.
+func AutomationOutputs(outputs auto.OutputMap) (topology.Outputs, error) {
+	values := map[string]any{}
+	for name, output := range outputs {
+		values[name] = output.Value
+	}
+	text, err := json.Marshal(values)
+	if err != nil {
+		return topology.Outputs{}, fmt.Errorf("encoding the stack outputs: %w", err)
+	}
+	return DecodeOutputs(bytes.NewReader(text))
+}

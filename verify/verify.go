@@ -1,0 +1,163 @@
+// Package verify checks that a deployed cluster keeps its guarantees when things fail. It declares quorum
+// queues, sends messages through them, injects and heals one fault after another, and reports whether a
+// confirmed message was lost and how long clients had to wait.
+//
+// [Run] needs only the stack outputs, which come from [DecodeOutputs] or [AutomationOutputs], and access to
+// the stack's Docker engines. Package verifytest runs each fault as a Go subtest.
+//
+// The faults disrupt every client of the cluster, so a protected stack is refused.
+package verify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"warren/operate/cluster"
+	"warren/operate/prometheus"
+	"warren/topology"
+	"warren/verify/fault"
+	"warren/verify/history"
+	"warren/verify/report"
+	"warren/verify/scenario"
+	"warren/verify/traffic"
+)
+
+// Errors that callers may want to distinguish.
+var (
+	// ErrFailed means that a scenario has failed or was inconclusive. The report contains the details.
+	ErrFailed = errors.New("verification failed")
+	// ErrProtected means that the stack is protected by warren:protect, and that nothing was changed.
+	ErrProtected = fault.ErrProtected
+	// ErrUnavailable means that the stack does not support a fault, for example because it has too few nodes.
+	ErrUnavailable = errors.New("these faults are not available on this cluster")
+)
+
+// Run verifies the stack that outputs describe. With the zero Options, it stops a follower, kills the leader
+// and partitions the leader, and checks that the load balancer routes around each of them.
+//
+// The error is nil only if every scenario has passed. Even with an error, the report contains the scenarios
+// that have run. Run holds the stack's lock, builds the container images that the faults need, and heals the
+// cluster before it returns, even if ctx is canceled.
+func Run(ctx context.Context, outputs topology.Outputs, opts Options) (report.Run, error) {
+	if err := opts.Validate(); err != nil {
+		return report.Run{}, err
+	}
+	opts = opts.withDefaults()
+	c, err := Open(ctx, outputs, opts.progress())
+	if err != nil {
+		return report.Run{}, err
+	}
+	defer c.Close()
+
+	rig, suite, err := opts.newSuite(c)
+	if err != nil {
+		return report.Run{}, err
+	}
+	scenarios, err := opts.prepareScenarios(ctx, rig)
+	if err != nil {
+		return report.Run{}, err
+	}
+	if opts.Speed == (history.Speed{}) {
+		scenarios = scenario.WithCalibration(scenarios, rig.Traffic.Workload.Name)
+	}
+	run, err := opts.withPrinter(suite, len(scenarios)).RunAll(ctx, slices.Values(scenarios))
+	return run, conclude(ctx, run, err)
+}
+
+// Soak is like [Run], but runs rounds of overlapping faults until total has passed, and also fails if the
+// memory usage of a container or of the clients keeps growing. opts.Duration is the length of a round, and
+// opts.Overlap defaults to 1. Without opts.Workload, each round uses another workload.
+func Soak(
+	ctx context.Context, outputs topology.Outputs, total time.Duration, opts Options,
+) (report.Run, error) {
+	opts.Overlap = cmp.Or(opts.Overlap, new(1))
+	if err := opts.Validate(); err != nil {
+		return report.Run{}, err
+	}
+	opts = opts.withDefaults()
+	c, err := Open(ctx, outputs, opts.progress())
+	if err != nil {
+		return report.Run{}, err
+	}
+	defer c.Close()
+
+	rig, suite, err := opts.newSuite(c)
+	if err != nil {
+		return report.Run{}, err
+	}
+	faults := opts.SelectedFaults(outputs)
+	if err := opts.begin(ctx, c, faults, total+scenarioOverhead); err != nil {
+		return report.Run{}, err
+	}
+	config := scenario.SoakConfig{
+		Rig: rig, Suite: opts.withPrinter(suite, 0),
+		Duration: total, Round: opts.Duration, Seed: opts.Seed, MaxImpaired: *opts.Overlap,
+	}
+	if opts.Workload != "" {
+		config.Workloads = []traffic.Workload{rig.Traffic.Workload}
+	}
+	run, err := scenario.Soak(ctx, config)
+	return run, conclude(ctx, run, err)
+}
+
+// Verdict returns nil if a run has passed. Otherwise, the error matches [ErrFailed] and lists the failures.
+func Verdict(run report.Run) error {
+	switch run.Status() {
+	case report.Passed:
+		return nil
+	case report.Skipped:
+		return fmt.Errorf("%w: no scenario was run", ErrFailed)
+	}
+	var failures []string
+	for _, s := range run.Scenarios {
+		for _, failure := range s.Failures() {
+			failures = append(failures, s.Name+": "+failure)
+		}
+	}
+	return fmt.Errorf("%w:\n  %s", ErrFailed, strings.Join(append(failures, run.Problems...), "\n  "))
+}
+
+// conclude returns the error of a whole run. err is the error that ended the run early, if any.
+func conclude(ctx context.Context, run report.Run, err error) error {
+	if err == nil || len(run.Scenarios) > 0 {
+		err = errors.Join(err, Verdict(run))
+	}
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("interrupted (%w): %w", ctx.Err(), err)
+	}
+	return err
+}
+
+// newSuite returns the queues and the traffic that the options describe, and a suite that uses them.
+func (o Options) newSuite(c *cluster.Cluster) (rig scenario.ClusterRig, suite scenario.Suite, err error) {
+	workload, err := o.workload()
+	if err != nil {
+		return rig, suite, err
+	}
+	if err := workload.CheckSupported(c.Outputs().RabbitMQSeries); err != nil {
+		return rig, suite, err
+	}
+	config := traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: o.Rate, Size: o.Size}
+	rig = scenario.ClusterRig{Cluster: c, Traffic: config}.WithWorkload(workload)
+
+	runner := scenario.Runner{
+		Cluster: c, Rig: rig, Limits: rig.Limits(), Speed: o.Speed, RequireAlerts: o.Alerts,
+	}
+	runner.Limits.Drain = o.DrainTimeout
+	client, err := prometheus.NewClient(c.Outputs())
+	switch {
+	case err == nil:
+		runner.Alerts = scenario.AlertsFrom(client, c.Stack())
+	case o.Alerts:
+		return rig, suite, fmt.Errorf("the alerts cannot be checked: %w", err)
+	}
+	run := scenario.NewRun(rig, o.Seed)
+	run.Speed = o.Speed
+	suite = scenario.Suite{Runner: runner, Run: run, Dir: o.ReportDir, Before: rig.Sweep, Shrink: o.Shrink}
+	return rig, suite, nil
+}

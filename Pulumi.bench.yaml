@@ -4,6 +4,7 @@ config:
   warren:protect: false # Remove this line for a stack whose messages matter.
   warren:image: warren/rabbitmq:4.3
   warren:haproxyImage: warren/haproxy:3.2
+  warren:application: examples/application/app.yaml
   warren:nodes: 3
   warren:memoryLimit: 1GiB
   warren:ports:

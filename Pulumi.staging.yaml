@@ -5,6 +5,7 @@ config:
   warren:protect: false # Remove this line for a stack whose messages matter.
   warren:image: warren/rabbitmq:4.3
   warren:haproxyImage: warren/haproxy:3.2
+  warren:application: examples/application/app.yaml
   warren:nodes: 5
   warren:memoryLimit: 768MiB
   warren:memoryHighWatermark: 0.5
@@ -12,7 +13,9 @@ config:
   warren:heartbeatSeconds: 30
   warren:connectionMax: 1024
   warren:logLevel: warning
-  warren:monitoring: true
+  warren:monitoring:
+    prometheusImage: warren/prometheus:3.5
+    alertmanagerImage: warren/alertmanager:0.33
   warren:tls: required
   warren:ports:
     amqp: 7672

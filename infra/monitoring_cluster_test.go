@@ -217,7 +217,7 @@ func startExternalPrometheus(
 	stop = func() { _ = exec.Command("docker", "rm", "--force", name).Run() }
 	livestack.CleanUp(t, stop)
 	docker("run", "--detach", "--name", name, "--network", out.Network, "--publish", "127.0.0.1::9090",
-		"--volume", dir+":/config:ro", "--entrypoint", "prometheus", topology.DefaultPrometheusImage,
+		"--volume", dir+":/config:ro", "--entrypoint", "prometheus", topology.LocalPrometheusImage,
 		"--config.file=/config/prometheus.yml", "--storage.tsdb.path=/tmp")
 	return "http://" + docker("port", name, "9090/tcp"), stop
 }

@@ -3,11 +3,14 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"os"
+	"strings"
 	"testing"
 
 	"github.com/pulumi/pulumi/sdk/v3/go/common/workspace"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
 
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -29,6 +32,55 @@ func TestPulumiYAMLDeclaresTheSettings(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, formatCluster(implicit), formatCluster(explicit))
 	assert.Equal(t, stackconfig.Warnings(implicit), stackconfig.Warnings(explicit))
+}
+
+// readStack returns the cluster that one of the repository's stack files describes.
+func readStack(t *testing.T, name string) *topology.Cluster {
+	t.Helper()
+	text, err := os.ReadFile("../Pulumi." + name + ".yaml")
+	require.NoError(t, err)
+	var file struct{ Config map[string]any }
+	require.NoError(t, yaml.Unmarshal(text, &file))
+	settings := map[string]string{}
+	for key, value := range file.Config {
+		settings[strings.TrimPrefix(key, stackconfig.Namespace)] = encodeSetting(t, value)
+	}
+	cluster, err := stackconfig.Parse(name, settings)
+	require.NoError(t, err)
+	return cluster
+}
+
+// publishedPorts returns the ports of a cluster's nodes and load balancer.
+func publishedPorts(cluster *topology.Cluster) (numbers []int) {
+	ports := cluster.LoadBalancerPorts()
+	for _, node := range cluster.Nodes {
+		ports = append(ports, cluster.ClientPorts(node)...)
+	}
+	for _, port := range ports {
+		numbers = append(numbers, port.HostPort)
+	}
+	return numbers
+}
+
+func TestDevHasThePortsOfTheTutorial(t *testing.T) {
+	dev := readStack(t, "dev")
+	assert.Subset(t, publishedPorts(dev), []int{5671, 5672, 5673, 5674, 15671, 15672, 15673, 15674, 8404})
+	assert.Equal(t, 5671, dev.Ports.LoadBalancerAMQP)
+}
+
+func TestTheStacksRunSideBySideWithOrWithoutARegistry(t *testing.T) {
+	stackByPort := map[int]string{}
+	for _, name := range []string{"dev", "staging", "tutorial", "bench"} {
+		cluster := readStack(t, name)
+		for _, port := range publishedPorts(cluster) {
+			assert.Empty(t, stackByPort[port], "%s also uses port %d", name, port)
+			stackByPort[port] = name
+		}
+		for _, image := range cluster.Images() {
+			assert.NotEmpty(t, topology.OfficialEquivalent(image), "%s uses %s", name, image)
+		}
+		assert.NotEmpty(t, cluster.Application, name)
+	}
 }
 
 // formatCluster formats a cluster for comparison. An empty list and a nil list have the same format.

@@ -514,7 +514,7 @@ func (r *operator) consumeBacklog(c *cluster.Cluster) {
 func buildImage(t *testing.T, tag, lines string) {
 	t.Helper()
 	build := exec.CommandContext(t.Context(), "docker", "build", "--quiet", "--tag", tag, "-")
-	build.Stdin = strings.NewReader("FROM " + topology.DefaultImage + "\n" + lines + "\n")
+	build.Stdin = strings.NewReader("FROM " + topology.LocalImage + "\n" + lines + "\n")
 	output, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", output)
 }

@@ -6,7 +6,7 @@ import "regexp"
 // registry.
 const ImagePrefix = "warren/"
 
-// The official images, pinned to specific releases. OfficialImage is the RabbitMQ image.
+// The default images, which are official images pinned to a release. OfficialImage is the RabbitMQ image.
 const (
 	OfficialImage             = "rabbitmq:4.3.6-management"
 	OfficialHAProxyImage      = "haproxy:3.2.26"
@@ -14,16 +14,16 @@ const (
 	OfficialAlertmanagerImage = "prom/alertmanager:v0.33.1"
 )
 
-// The images that Warren builds. Those named Default are the defaults only for stacks in a clone of the
-// repository. Other stacks use the official images by default.
+// The images that Warren builds. Those named Local stand in for the official images, so that a stack that
+// uses them can also be deployed without a registry.
 const (
-	// DefaultImage is the RabbitMQ image.
-	DefaultImage = ImagePrefix + "rabbitmq:4.3"
-	// DefaultHAProxyImage is the load balancer image.
-	DefaultHAProxyImage = ImagePrefix + "haproxy:3.2"
-	// DefaultPrometheusImage and DefaultAlertmanagerImage are the monitoring images.
-	DefaultPrometheusImage   = ImagePrefix + "prometheus:3.5"
-	DefaultAlertmanagerImage = ImagePrefix + "alertmanager:0.33"
+	// LocalImage is the RabbitMQ image.
+	LocalImage = ImagePrefix + "rabbitmq:4.3"
+	// LocalHAProxyImage is the load balancer image.
+	LocalHAProxyImage = ImagePrefix + "haproxy:3.2"
+	// LocalPrometheusImage and LocalAlertmanagerImage are the monitoring images.
+	LocalPrometheusImage   = ImagePrefix + "prometheus:3.5"
+	LocalAlertmanagerImage = ImagePrefix + "alertmanager:0.33"
 	// KeepalivedImage contains keepalived, which assigns the virtual address to one of the hosts.
 	KeepalivedImage = ImagePrefix + "keepalived:2.3"
 	// NetworkToolsImage contains the tools that inject network faults between containers.
@@ -33,6 +33,19 @@ const (
 	// ClockToolsImage contains the tools that shift a node's clock.
 	ClockToolsImage = ImagePrefix + "clocktools:1"
 )
+
+// OfficialEquivalent returns the official image that one of Warren's own images is a tag of if a registry is
+// reachable. It returns an empty string for any other reference.
+func OfficialEquivalent(reference string) string {
+	return map[string]string{
+		LocalImage:                    OfficialImage,
+		LocalHAProxyImage:             OfficialHAProxyImage,
+		LocalPrometheusImage:          OfficialPrometheusImage,
+		LocalAlertmanagerImage:        OfficialAlertmanagerImage,
+		ImagePrefix + "rabbitmq:3.10": "rabbitmq:3.10-management",
+		ImagePrefix + "rabbitmq:4.0":  "rabbitmq:4.0-management",
+	}[reference]
+}
 
 // dockerHub matches the optional name of Docker's default registry at the start of a reference.
 const dockerHub = `^((index\.|registry-1\.)?docker\.io/)?`

@@ -13,10 +13,10 @@ func TestImagesAreRecognizedByTheirReferences(t *testing.T) {
 		assert.True(t, IsOfficialImage(image), image)
 		assert.False(t, IsOwnImage(image), image)
 	}
-	// An "own" image is one that Warren builds, such as DefaultImage.
-	for _, image := range []string{DefaultImage, "docker.io/" + DefaultImage} {
+	// An "own" image is one that Warren builds, such as LocalImage.
+	for _, image := range []string{LocalImage, "docker.io/" + LocalImage} {
 		assert.True(t, IsOwnImage(image), image)
 		assert.False(t, IsOfficialImage(image), image)
 	}
-	assert.False(t, IsOwnImage("example.com/"+DefaultImage))
+	assert.False(t, IsOwnImage("example.com/"+LocalImage))
 }

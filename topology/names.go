@@ -213,8 +213,8 @@ const (
 	DefaultQueue      = "ha_queue"
 	DefaultRoutingKey = "ha_route"
 
-	// DefaultApplicationFile is the default definitions file.
-	DefaultApplicationFile = "examples/application/app.yaml"
+	// SampleApplicationFile is the path of the sample definitions in Warren's repository.
+	SampleApplicationFile = "examples/application/app.yaml"
 )
 
 // Task is a routine task that is meant to run on a timer. The cluster records when each task last

@@ -152,7 +152,7 @@ permissions: [{user: orders, vhost: shop, configure: a, write: a, read: a}]`)
 		"empty":  {`{"mail":""}`, []string{userPasswordsKey}, "warren:userPasswords.mail is empty"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			args := parseDevArgs(map[string]string{userPasswordsKey: test.text}, test.encrypted...)
+			args := parseStackArgs(map[string]string{userPasswordsKey: test.text}, test.encrypted...)
 			err := joinProblems(args.parseProblems.Err(), checkPasswords(args.UserPasswords, app))
 			assert.ErrorContains(t, err, test.want)
 			assert.NotContains(t, err.Error(), "s3cret")

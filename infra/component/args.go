@@ -46,9 +46,6 @@ type ClusterArgs struct {
 	// PlainNames names the component's child resources "rabbit1" instead of "<component>-rabbit1". Only use it
 	// in a program with a single cluster, because the names of two clusters would clash.
 	PlainNames bool
-	// Development selects the defaults for stacks that are deployed from a clone of Warren's repository:
-	// locally built images, and the ports used in the tutorial.
-	Development bool
 
 	// parseProblems contains the problems that ParseArgs found.
 	parseProblems topology.Problems
@@ -96,12 +93,8 @@ func ParseArgs(settings map[string]string, encrypted func(key string) bool) *Clu
 // resolve validates the arguments and returns the cluster that they describe. now is the time at which the
 // certificates must be valid. The error lists all problems at once.
 func (a *ClusterArgs) resolve(now time.Time) (*topology.Cluster, error) {
-	settings := a.Settings
-	if !a.Development {
-		settings = stackconfig.ForProduction(settings)
-	}
 	// cluster is nil if the settings are invalid.
-	cluster, err := stackconfig.New(a.Name, settings, a.parseProblems...)
+	cluster, err := stackconfig.New(a.Name, a.Settings, a.parseProblems...)
 	var problems topology.Problems
 	if cluster != nil {
 		problems = a.conflicts(cluster, now)

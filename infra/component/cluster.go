@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"os"
 	"slices"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
@@ -20,9 +21,6 @@ import (
 type Cluster struct {
 	pulumi.ResourceState
 
-	// Addresses contains the outputs that the cluster will have after a successful deployment, without
-	// secrets.
-	Addresses topology.Outputs
 	// Network is the cluster's Docker network. Containers that are attached to it can use InternalAMQPURL. If
 	// the cluster spans several hosts, this is the network on the host of the first load balancer.
 	Network *docker.Network
@@ -284,7 +282,9 @@ func (d *deployment) exportOutputs(ctx *pulumi.Context) error {
 			return err
 		}
 	}
-	c.Addresses = out.Redacted()
+	if err := writeAddresses(out); err != nil {
+		return err
+	}
 
 	text, err := json.Marshal(out)
 	if err != nil {
@@ -311,4 +311,18 @@ func (d *deployment) exportOutputs(ctx *pulumi.Context) error {
 	c.ManagementURL = c.Output("managementUrl").AsStringOutput()
 	c.CACertificate = pulumi.String(out.CACertificate).ToStringOutput()
 	return ctx.RegisterResourceOutputs(c, c.Outputs)
+}
+
+// writeAddresses passes the outputs to `warren up` without their secrets, if that command has asked for them
+// with [topology.AddressesVariable].
+func writeAddresses(outputs topology.Outputs) error {
+	file := os.Getenv(topology.AddressesVariable)
+	if file == "" {
+		return nil
+	}
+	text, err := json.Marshal(outputs.Redacted())
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(file, text, 0o600)
 }

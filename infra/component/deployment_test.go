@@ -138,17 +138,16 @@ var testAgent = agentbinary.Binary{Source: "agent", Hash: "hash"}
 
 func getTestAgent(context.Context, string, string) (agentbinary.Binary, error) { return testAgent, nil }
 
-// parseDevArgs returns the arguments for a development stack with the given settings. encrypted lists the
+// parseStackArgs returns the arguments for a stack with the given settings. encrypted lists the
 // settings that are treated as if they were encrypted in the stack file.
-func parseDevArgs(settings map[string]string, encrypted ...string) *ClusterArgs {
+func parseStackArgs(settings map[string]string, encrypted ...string) *ClusterArgs {
 	args := ParseArgs(settings, func(key string) bool { return slices.Contains(encrypted, key) })
 	args.Name = enginetest.Stack
 	args.PlainNames = true
-	args.Development = true
 	return args
 }
 
-// deploy deploys a new development stack on a fake engine.
+// deploy deploys a new stack on a fake engine.
 func deploy(
 	t *testing.T, docker *enginetest.Fake, settings map[string]string, encrypted ...string,
 ) (*pulumitest.Recorder, error) {
@@ -164,7 +163,7 @@ func deployWith(
 ) error {
 	t.Helper()
 	return pulumi.RunErr(func(ctx *pulumi.Context) error {
-		_, err := newCluster(ctx, enginetest.Stack, *parseDevArgs(settings, encrypted...), docker)
+		_, err := newCluster(ctx, enginetest.Stack, *parseStackArgs(settings, encrypted...), docker)
 		return err
 	}, pulumitest.WithRecorder(r))
 }

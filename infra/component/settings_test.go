@@ -382,7 +382,7 @@ func argsOf(t *testing.T, settings map[string]any) *ClusterArgs {
 		}
 		texts[key] = text
 	}
-	return parseDevArgs(texts, mapKeys(texts)...)
+	return parseStackArgs(texts, mapKeys(texts)...)
 }
 
 // preview runs the Pulumi program with the edited settings, and returns the resources that it declares.

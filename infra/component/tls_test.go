@@ -96,7 +96,7 @@ func TestInvalidCertificateSettings(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			values := maps.Clone(validSettings)
 			maps.Copy(values, test.changes)
-			_, err := parseDevArgs(values, test.encrypted...).resolve(time.Now())
+			_, err := parseStackArgs(values, test.encrypted...).resolve(time.Now())
 			for _, text := range test.want {
 				assert.ErrorContains(t, err, text)
 			}
@@ -112,7 +112,7 @@ func TestAnExpiredClientCAIsRefused(t *testing.T) {
 	} {
 		pair, err := certificate.NewAuthority("clients", issuedAt)
 		require.NoError(t, err)
-		_, err = parseDevArgs(map[string]string{
+		_, err = parseStackArgs(map[string]string{
 			"tls": "required", "tlsClientCaCertificate": pair.Chain,
 		}).resolve(time.Now())
 		if name == "valid" {

@@ -126,7 +126,7 @@ func (c Choices) render(ctx context.Context, dir, stack string) (map[string][]by
 	if err != nil {
 		return nil, err
 	}
-	cluster, err := stackconfig.New(stack, stackconfig.ForProduction(config))
+	cluster, err := stackconfig.New(stack, config)
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +150,7 @@ func (c Choices) render(ctx context.Context, dir, stack string) (map[string][]by
 	// monitoring images too. The template then gets a YAML object instead of a boolean.
 	if c.Monitoring && strings.HasPrefix(cluster.Image, topology.ImagePrefix) {
 		values["Monitoring"] = fmt.Sprintf("{prometheusImage: %q, alertmanagerImage: %q}",
-			topology.DefaultPrometheusImage, topology.DefaultAlertmanagerImage)
+			topology.LocalPrometheusImage, topology.LocalAlertmanagerImage)
 	}
 
 	parsed := template.Must(template.New("").Funcs(template.FuncMap{"quote": strconv.Quote}).

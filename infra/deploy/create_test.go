@@ -46,7 +46,7 @@ func createStack(t *testing.T, dir, stack string, choices Choices) *topology.Clu
 		raw[name] = s.values[key]
 	}
 	config, problems := stackconfig.Decode(raw)
-	cluster, err := stackconfig.New(stack, stackconfig.ForProduction(config), problems...)
+	cluster, err := stackconfig.New(stack, config, problems...)
 	require.NoError(t, err)
 	return cluster
 }

@@ -96,9 +96,6 @@ func (t *RestoreTarget) Connect(ctx context.Context) (*topology.Cluster, engine.
 	}
 
 	config, problems := stackconfig.Decode(s.settings.warrenSettings())
-	if s.settings.standalone {
-		config = stackconfig.ForProduction(config)
-	}
 	cluster, err := stackconfig.New(s.name, config, problems...)
 	if err != nil {
 		return nil, nil, err

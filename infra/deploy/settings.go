@@ -121,12 +121,9 @@ func (s settings) images() []string {
 	}
 	m := &c.Monitoring
 	_ = json.Unmarshal([]byte(s.get("monitoring")), m) // The Pulumi program reports an invalid value.
-	if s.standalone {
-		c = stackconfig.ForProduction(c)
-	}
-	c.Image = cmp.Or(c.Image, topology.DefaultImage)
-	c.HAProxyImage = cmp.Or(c.HAProxyImage, topology.DefaultHAProxyImage)
-	m.PrometheusImage = cmp.Or(m.PrometheusImage, topology.DefaultPrometheusImage)
-	m.AlertmanagerImage = cmp.Or(m.AlertmanagerImage, topology.DefaultAlertmanagerImage)
+	c.Image = cmp.Or(c.Image, topology.OfficialImage)
+	c.HAProxyImage = cmp.Or(c.HAProxyImage, topology.OfficialHAProxyImage)
+	m.PrometheusImage = cmp.Or(m.PrometheusImage, topology.OfficialPrometheusImage)
+	m.AlertmanagerImage = cmp.Or(m.AlertmanagerImage, topology.OfficialAlertmanagerImage)
 	return (&topology.Cluster{Config: c}).Images()
 }

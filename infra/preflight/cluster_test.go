@@ -30,12 +30,12 @@ func TestPortsBetweenHosts(t *testing.T) {
 	l, err := lab.Up(t.Context(), "ports", netip.Prefix{}, 3)
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, l.Down(context.WithoutCancel(t.Context()))) })
-	require.NoError(t, l.Load(t.Context(), topology.DefaultImage))
+	require.NoError(t, l.Load(t.Context(), topology.LocalImage))
 	var hosts []topology.Host
 	for _, h := range l.Hosts {
 		hosts = append(hosts, topology.Host{Name: h.Name, Engine: h.Engine, Address: h.Address.String()})
 	}
-	cluster, err := stackconfig.New("ports", topology.Config{Hosts: hosts})
+	cluster, err := stackconfig.New("ports", topology.Config{Hosts: hosts, Image: topology.LocalImage})
 	require.NoError(t, err)
 	engines, err := engine.ConnectAll(cluster, func(string) string { return "" })
 	require.NoError(t, err)

@@ -34,7 +34,7 @@ func TestEachImageThatCannotBePulledIsReportedOnce(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
 	docker := &enginetest.Fake{MissingImages: map[string]error{
-		"rabbitmq:4.3": errors.New("toomanyrequests: slow down"), topology.DefaultHAProxyImage: nil,
+		"rabbitmq:4.3": errors.New("toomanyrequests: slow down"), topology.LocalHAProxyImage: nil,
 	}}
 	err = PullImages(t.Context(),
 		engine.Group{docker.ClientFor("h1"), docker.ClientFor("h2"), docker.ClientFor("h3")}, cluster,
@@ -45,7 +45,7 @@ func TestEachImageThatCannotBePulledIsReportedOnce(t *testing.T) {
 	assert.Contains(t, problems.Problems[0], "host h1, host h2, host h3: warren:image: the image rabbitmq:4.3 "+
 		"cannot be pulled, because the rate limit of docker.io is exceeded")
 	assert.Contains(t, problems.Problems[1], "host h1, host h2: the image warren/haproxy:3.2 is missing: run")
-	assert.Contains(t, docker.MissingImages, topology.DefaultHAProxyImage,
+	assert.Contains(t, docker.MissingImages, topology.LocalHAProxyImage,
 		"Warren's own image must not be pulled")
 }
 

@@ -125,8 +125,22 @@ func portProblems(
 			}
 		}
 	}
+	if len(problems) > 0 && host == "" {
+		problems[len(problems)-1] += otherPortsExample
+	}
 	return problems, nil
 }
+
+// otherPortsExample follows the last port conflict of a stack on one machine.
+const otherPortsExample = `
+    For example, a second stack on this machine can use these settings in its Pulumi.<stack>.yaml:
+      config:
+        warren:ports:
+          loadBalancerAmqp: 21000
+          loadBalancerManagement: 22000
+          amqp: 21001
+          management: 22001
+          stats: 21404`
 
 // ownPorts returns the ports that the stack's own containers are configured to publish.
 func ownPorts(ctx context.Context, docker *engine.Client, cluster *topology.Cluster) (map[int]bool, error) {

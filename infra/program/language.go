@@ -18,9 +18,8 @@ import (
 	"warren/internal/release"
 )
 
-// ServeLanguage runs the Pulumi language plugin for projects with `runtime: warren`, whose program is
-// [Run]. It writes its port to out, and serves the Pulumi engine at the given address until that engine
-// exits or ctx is canceled.
+// ServeLanguage runs the Pulumi language plugin for projects with `runtime: warren`. It writes its port to
+// out, and serves the Pulumi engine at the given address until that engine exits or ctx is canceled.
 //
 // Warren has its own runtime because `runtime: go`, which can also run a compiled program, fails if Go is
 // not on PATH. See GetRequiredPackages in pulumi-language-go.
@@ -53,14 +52,24 @@ type languageServer struct {
 	engineAddress string
 }
 
-// Run runs the Pulumi program in this process.
+// Run runs the equivalent of infra/main.go in this process.
 func (l *languageServer) Run(
 	_ context.Context, request *pulumirpc.RunRequest,
 ) (*pulumirpc.RunResponse, error) {
 	if err := os.Chdir(request.Pwd); err != nil {
 		return nil, err
 	}
-	err := Run(Production, func(info *pulumi.RunInfo) {
+	deploy := func(ctx *pulumi.Context) error {
+		cluster, err := component.NewCluster(ctx, ctx.Stack(), argsFromConfig(ctx, request.Config))
+		if err != nil {
+			return Report(ctx, err)
+		}
+		for name, value := range cluster.Outputs {
+			ctx.Export(name, value)
+		}
+		return nil
+	}
+	err := pulumi.RunErr(deploy, func(info *pulumi.RunInfo) {
 		info.Organization = request.Organization
 		info.Project = request.Project
 		info.Stack = request.Stack

@@ -12,14 +12,15 @@ import (
 
 // Settings are read from the project's own namespace, here "shop", as well as from the namespace "warren".
 func TestSettingsOfAProjectWithAnotherName(t *testing.T) {
-	args := argsFromConfig(&pulumi.RunInfo{
-		Project: "shop",
-		Config: map[string]string{
-			"shop:nodes": "3", "shop:logLevel": "debug", "shop:adminPassword": "secret", "warren:nodes": "5",
-			"docker:host": "ssh://h1",
-		},
-		ConfigSecretKeys: []string{"shop:adminPassword"},
+	t.Setenv(pulumi.EnvConfig, `{"shop:nodes": "3", "shop:logLevel": "debug", "shop:adminPassword": "secret",
+		"warren:nodes": "5", "docker:host": "ssh://h1"}`)
+	ctx, err := pulumi.NewContext(t.Context(), pulumi.RunInfo{
+		Project: "shop", Stack: "prod", ConfigSecretKeys: []string{"shop:adminPassword"},
 	})
+	require.NoError(t, err)
+	args, err := ReadSettings(ctx)
+	require.NoError(t, err)
+	assert.Equal(t, "prod", args.Name)
 	assert.Equal(t, 5, args.Settings.Nodes.Count, "the warren namespace must take precedence")
 	assert.Equal(t, "debug", args.Settings.LogLevel)
 	assert.Equal(t, "secret", args.Secrets.AdminPassword)

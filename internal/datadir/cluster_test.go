@@ -27,7 +27,7 @@ import (
 func TestAnInterruptedMoveLosesNothing(t *testing.T) {
 	docker, err := engine.Connect(topology.Host{})
 	require.NoError(t, err)
-	h := Host{Docker: docker, Image: topology.DefaultImage, Owner: "OWNER"}
+	h := Host{Docker: docker, Image: topology.LocalImage, Owner: "OWNER"}
 	volume := "warren-test-" + strings.ToLower(rand.Text())
 	_, err = docker.VolumeCreate(t.Context(), client.VolumeCreateOptions{Name: volume})
 	require.NoError(t, err)

@@ -26,7 +26,7 @@ func newStack(t *testing.T) (newLock func() *Lock) {
 	require.NoError(t, err)
 	stack := "e2e-" + rand.Text()
 	id, err := docker.Create(t.Context(), &container.Config{
-		Image:  topology.DefaultImage,
+		Image:  topology.LocalImage,
 		Labels: map[string]string{topology.LabelStack: stack, topology.LabelRole: topology.RoleNode},
 	}, nil)
 	require.NoError(t, err)
@@ -81,7 +81,7 @@ func TestTheLockOnARealEngine(t *testing.T) {
 		},
 		"frozen": func(t *testing.T, e *engineLock) { require.NoError(t, e.acquire(t.Context())) },
 		"killed before it started the container": func(t *testing.T, e *engineLock) {
-			_, err := e.create(t.Context(), topology.DefaultImage)
+			_, err := e.create(t.Context(), topology.LocalImage)
 			require.NoError(t, err)
 		},
 	}

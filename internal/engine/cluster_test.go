@@ -34,7 +34,7 @@ import (
 func TestProbesOfTheEngine(t *testing.T) {
 	docker, err := Connect(topology.Host{})
 	require.NoError(t, err)
-	cluster, err := stackconfig.New("dev", topology.Config{})
+	cluster, err := stackconfig.New("dev", topology.Config{Image: topology.LocalImage})
 	require.NoError(t, err)
 	before, err := docker.Containers(t.Context(), nil)
 	require.NoError(t, err)
@@ -103,7 +103,7 @@ func exerciseContainer(t *testing.T, docker *Client) {
 	ctx, stack := t.Context(), "test-engine-"+strings.ToLower(rand.Text())
 	defer func() { assert.NoError(t, docker.RemoveStack(ctx, stack)) }()
 	id, err := docker.RunDetached(ctx, &container.Config{
-		Image: topology.DefaultHAProxyImage, Entrypoint: []string{"sleep", "300"},
+		Image: topology.LocalHAProxyImage, Entrypoint: []string{"sleep", "300"},
 		Labels: map[string]string{topology.LabelStack: stack},
 	}, nil, File{Path: "/etc/greeting", Content: "hello"})
 	require.NoError(t, err)

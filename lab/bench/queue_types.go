@@ -40,7 +40,7 @@ func queueTypes() Comparison {
 			"its disk.",
 		Metrics: []Metric{loadMetrics[0], loadMetrics[1], killOutage, diskLossPercent},
 		Sides: []Side{
-			queueTypesSide("4.3", topology.DefaultImage, quorum, stream, classic),
+			queueTypesSide("4.3", topology.LocalImage, quorum, stream, classic),
 			queueTypesSide("3.10", topology.ImagePrefix+"rabbitmq:3.10", quorum, stream, classic, mirrored),
 		},
 		// A claim without AtLeast and AtMost requires the metric to be 0, so these queue types must not lose any

@@ -19,6 +19,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"warren/topology"
 )
 
 // These directories contain the labs' persistent state and runtime files. runRoot is short because the path
@@ -213,7 +214,13 @@ func (l *Lab) save() error {
 // Config returns the content of a stack file that lists the lab's hosts, each in its own zone.
 func (l *Lab) Config() string {
 	var b strings.Builder
-	b.WriteString("config:\n  warren:protect: false\n  warren:hosts:\n")
+	fmt.Fprintf(&b, `config:
+  warren:protect: false
+  warren:image: %s
+  warren:haproxyImage: %s
+  warren:application: %s
+  warren:hosts:
+`, topology.LocalImage, topology.LocalHAProxyImage, topology.SampleApplicationFile)
 	for i, h := range l.Hosts {
 		fmt.Fprintf(&b, "    - {name: %s, zone: %c, address: %s, engine: \"%s\"}\n", h.Name, 'a'+i,
 			h.Address, h.Engine)

@@ -29,7 +29,7 @@ const dataDirectory = "mnesia/rabbit@rabbit1"
 func validHeader() Header {
 	return Header{
 		Format: formatVersion, ID: "ID", Stack: "prod", Began: time.Now().UTC(), RabbitMQ: "4.3.6",
-		Image: topology.DefaultImage, ImageID: "sha256:" + strings.Repeat("0", 64), Nodes: []string{"rabbit1"},
+		Image: topology.LocalImage, ImageID: "sha256:" + strings.Repeat("0", 64), Nodes: []string{"rabbit1"},
 	}
 }
 

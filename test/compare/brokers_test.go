@@ -168,8 +168,8 @@ func newStack(t *testing.T) *stack {
 	t.Helper()
 	s := &stack{Workstation: livestack.NewWorkstation(t), name: livestack.NewName()}
 	livestack.CleanUp(t, func() { assert.NoError(t, s.removeFromEngine()) })
-	s.mustRun(t, "init", s.name, "--image", topology.DefaultImage,
-		"--haproxy-image", topology.DefaultHAProxyImage)
+	s.mustRun(t, "init", s.name, "--image", topology.LocalImage,
+		"--haproxy-image", topology.LocalHAProxyImage)
 
 	ports, err := json.Marshal(livestack.FreePorts(t))
 	require.NoError(t, err)

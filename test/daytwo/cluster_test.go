@@ -38,7 +38,7 @@ func TestRollingRestart(t *testing.T) {
 //
 //cluster:long
 func TestOperationsOnRabbitMQ43(t *testing.T) {
-	runOperations(t, topology.DefaultImage, testReplace, testScale)
+	runOperations(t, topology.LocalImage, testReplace, testScale)
 }
 
 //cluster:long
@@ -175,7 +175,7 @@ func imageWithoutFlags(t *testing.T) string {
 	id := strings.ToLower(rand.Text())
 	name := "warren/rabbitmq:test-without-flags-" + id
 	build := exec.CommandContext(t.Context(), "docker", "build", "--quiet", "--tag", name, "-")
-	dockerfile := "FROM " + topology.DefaultImage + "\nENV RABBITMQ_FEATURE_FLAGS=\nLABEL test=" + id + "\n"
+	dockerfile := "FROM " + topology.LocalImage + "\nENV RABBITMQ_FEATURE_FLAGS=\nLABEL test=" + id + "\n"
 	build.Stdin = strings.NewReader(dockerfile)
 	output, err := build.CombinedOutput()
 	require.NoError(t, err, string(output))

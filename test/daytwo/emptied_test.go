@@ -28,7 +28,7 @@ func TestEmptiedVolumesFormANewClusterOnlyIfTheLossIsConfirmed(t *testing.T) {
 	for _, node := range c.Nodes() {
 		require.NoError(t, s.Docker.Kill(t.Context(), node.Container, "KILL"))
 		_, err := s.Docker.Run(t.Context(),
-			&container.Config{Image: topology.DefaultImage, Entrypoint: []string{"sh", "-c", "rm -r /data/*"}},
+			&container.Config{Image: topology.LocalImage, Entrypoint: []string{"sh", "-c", "rm -r /data/*"}},
 			&container.HostConfig{Binds: []string{node.Container + topology.VolumeSuffix + ":/data"}})
 		require.NoError(t, err)
 	}

@@ -97,7 +97,7 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 
 	t.Log("an upgrade to an image that has not been pulled shows its warning before the confirmation prompt")
 	const nextImage = "rabbitmq:4.3.7-management"
-	registry.push(t, buildImage(t, "next", buildImage(t, "rabbitmq", topology.DefaultImage)),
+	registry.push(t, buildImage(t, "next", buildImage(t, "rabbitmq", topology.LocalImage)),
 		"private/"+nextImage)
 	u.setConfig("warren:image", registry.proxyAddress+"/private/"+nextImage)
 	u.logIn(registry)

@@ -78,8 +78,8 @@ func startRegistry(t *testing.T, lab *hosts.Lab) registry {
 	proxy.Start()
 	t.Cleanup(proxy.Close)
 
-	r.push(t, buildImage(t, "rabbitmq", topology.DefaultImage), "library/"+topology.OfficialImage)
-	r.push(t, buildImage(t, "haproxy", topology.DefaultHAProxyImage), "library/"+topology.OfficialHAProxyImage)
+	r.push(t, buildImage(t, "rabbitmq", topology.LocalImage), "library/"+topology.OfficialImage)
+	r.push(t, buildImage(t, "haproxy", topology.LocalHAProxyImage), "library/"+topology.OfficialHAProxyImage)
 	return r
 }
 

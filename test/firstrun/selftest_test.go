@@ -54,7 +54,7 @@ func TestSelfTest(t *testing.T) {
 	}
 	// The default image has passed in the loop above, so its result is cached. SelfTest calls the function
 	// only if it starts a test.
-	_, err = tempnode.SelfTest(t.Context(), client, topology.DefaultImage, topology.NewestSeries, func() {
+	_, err = tempnode.SelfTest(t.Context(), client, topology.LocalImage, topology.NewestSeries, func() {
 		t.Error("an image that has passed was tested again")
 	})
 	require.NoError(t, err)
@@ -66,15 +66,15 @@ func TestSelfTest(t *testing.T) {
 		neededForElections:   {topology.FeaturePromptElection},
 	}
 	for name, want := range wantFailuresByInternal {
-		image := buildImage(t, "broken", topology.DefaultImage, "RENAME="+name)
+		image := buildImage(t, "broken", topology.LocalImage, "RENAME="+name)
 		assert.Equal(t, want, failedFeatures(image, "4.3"), name)
 	}
 }
 
 //cluster:long
 func TestImagesWithBrokenInternals(t *testing.T) {
-	unusable := buildImage(t, "broken", topology.DefaultImage, "RENAME="+neededForDeployments)
-	degraded := buildImage(t, "broken", topology.DefaultImage,
+	unusable := buildImage(t, "broken", topology.LocalImage, "RENAME="+neededForDeployments)
+	degraded := buildImage(t, "broken", topology.LocalImage,
 		"RENAME="+neededForRestores+" "+neededForElections)
 	const refusal = "rabbit_quorum_queue:transfer_leadership/2 is missing"
 

@@ -48,7 +48,7 @@ func newLab(t *testing.T, name string, count int) (*hosts.Lab, []topology.Host) 
 	l, err := hosts.Up(t.Context(), name, netip.Prefix{}, count)
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, l.Down(context.WithoutCancel(t.Context()))) })
-	require.NoError(t, l.Load(t.Context(), topology.DefaultImage, topology.DefaultHAProxyImage))
+	require.NoError(t, l.Load(t.Context(), topology.LocalImage, topology.LocalHAProxyImage))
 	hosts := make([]topology.Host, len(l.Hosts))
 	for i, h := range l.Hosts {
 		hosts[i] = topology.Host{

@@ -55,8 +55,8 @@ type backupFixture struct {
 // name simulated hosts, and nodes is ignored.
 func newBackupFixture(t *testing.T, nodes int, initFlags ...string) *backupFixture {
 	s := &backupFixture{user: newUser(t), archiveDir: t.TempDir(), parent: t}
-	s.run(slices.Concat([]string{"warren", "init", s.stack, "--image", topology.DefaultImage, "--haproxy-image",
-		topology.DefaultHAProxyImage}, initFlags)...)
+	s.run(slices.Concat([]string{"warren", "init", s.stack, "--image", topology.LocalImage, "--haproxy-image",
+		topology.LocalHAProxyImage}, initFlags)...)
 	s.edit(s.stackFile(), "  warren:protect: true", "  warren:protect: false")
 	if len(initFlags) == 0 { // Simulated hosts do not share ports with this machine.
 		s.edit(s.stackFile(), "  warren:nodes: 3", fmt.Sprintf("  warren:nodes: %d\n  warren:ports: %s", nodes,
@@ -463,7 +463,7 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		// an image that is older than the archive's data.
 		require.True(s.t,
 			s.killWhen(afterOutput("Wrote", time.Millisecond), s.archiveCommand("restore", "first")...))
-		s.edit(s.stackFile(), topology.DefaultImage, "warren/rabbitmq:4.0")
+		s.edit(s.stackFile(), topology.LocalImage, "warren/rabbitmq:4.0")
 		s.mustFail("was written by RabbitMQ 4.3", s.archiveCommand("restore", "first")...)
 		volumes, err := s.docker.Volumes(s.t.Context(), engine.OfStack(s.stack))
 		require.NoError(s.t, err)

@@ -29,8 +29,8 @@ func TestProjectCreatedByInit(t *testing.T) {
 	u := newUser(t)
 	ports := livestack.FreePorts(t)
 	file := "Pulumi." + u.stack + ".yaml"
-	u.run("warren", "init", u.stack, "--image", topology.DefaultImage, "--haproxy-image",
-		topology.DefaultHAProxyImage)
+	u.run("warren", "init", u.stack, "--image", topology.LocalImage, "--haproxy-image",
+		topology.LocalHAProxyImage)
 	u.edit(file, "  warren:nodes: 3", "  warren:nodes: 3\n  warren:ports: "+asJSON(t, ports))
 	u.env = append(u.env, "PULUMI_CONFIG_PASSPHRASE_FILE="+filepath.Join(u.home, ".warren", "passphrase"))
 
@@ -124,7 +124,7 @@ func TestYAMLProgram(t *testing.T) {
 	require.NoError(t, os.Symlink(language, filepath.Join(u.bin, "pulumi-language-yaml")))
 	require.NoError(t, os.CopyFS(u.dir, os.DirFS("../../examples/yaml")))
 	config := map[string]any{"config": map[string]any{
-		"mail:image": topology.DefaultImage, "mail:haproxyImage": topology.DefaultHAProxyImage,
+		"mail:image": topology.LocalImage, "mail:haproxyImage": topology.LocalHAProxyImage,
 		"mail:ports": livestack.FreePorts(t),
 	}}
 	require.NoError(t, os.WriteFile(filepath.Join(u.dir, "Pulumi."+u.stack+".yaml"), []byte(asJSON(t, config)),

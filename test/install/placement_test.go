@@ -33,7 +33,7 @@ func newPlacementLab(t *testing.T, name string, machines int) placementLab {
 	lab, err := hosts.Up(t.Context(), name, netip.Prefix{}, machines)
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, lab.Down(context.WithoutCancel(t.Context()))) })
-	require.NoError(t, lab.Load(t.Context(), topology.DefaultImage, topology.DefaultHAProxyImage))
+	require.NoError(t, lab.Load(t.Context(), topology.LocalImage, topology.LocalHAProxyImage))
 	return placementLab{lab, t}
 }
 
@@ -124,8 +124,8 @@ func TestEditsOfTheHostsKeepTheData(t *testing.T) {
 	placeOn := lab.placeOn
 	threeHosts := placeOn("h1 h2 h3", 1, 2, 3)
 	s := &backupFixture{user: newUser(t), parent: t}
-	s.run("warren", "init", s.stack, "--image", topology.DefaultImage, "--haproxy-image",
-		topology.DefaultHAProxyImage)
+	s.run("warren", "init", s.stack, "--image", topology.LocalImage, "--haproxy-image",
+		topology.LocalHAProxyImage)
 	s.edit(s.stackFile(), s.setting("warren:bindAddress"), threeHosts)
 	s.run("warren", "up")
 	s.connect()

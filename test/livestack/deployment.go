@@ -38,6 +38,8 @@ type Deployment struct {
 	dir    string
 	config map[string]any
 	env    map[string]string
+	// isExample is true if the project is one of the examples, which have their own settings.
+	isExample bool
 }
 
 // Prepare adds the project's toolchain to the environment of this process, and builds the Pulumi program
@@ -113,7 +115,7 @@ func newNamedDeployment(
 	}
 
 	d := &Deployment{
-		Name: name, Docker: docker, dir: filepath.Join(dir, project), config: config,
+		Name: name, Docker: docker, dir: filepath.Join(dir, project), config: config, isExample: project != ".",
 	}
 	if err := d.configure(nil); err != nil {
 		return nil, err
@@ -169,11 +171,37 @@ func mirrorRepository(dir string) error {
 func (d *Deployment) configure(changes map[string]any) error {
 	maps.Copy(d.config, changes)
 	maps.DeleteFunc(d.config, func(_ string, value any) bool { return value == nil })
-	text, err := json.Marshal(map[string]any{"config": d.config}) // JSON is valid YAML.
+	config := d.config
+	if !d.isExample {
+		config = withLocalSettings(config)
+	}
+	text, err := json.Marshal(map[string]any{"config": config}) // JSON is valid YAML.
 	if err != nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(d.dir, "Pulumi."+d.Name+".yaml"), text, 0o600)
+}
+
+// withLocalSettings returns config with the sample application and the images that need no registry, as in
+// the repository's stack files. The settings in config take precedence.
+func withLocalSettings(config map[string]any) map[string]any {
+	settings := map[string]any{
+		"warren:image":        topology.LocalImage,
+		"warren:haproxyImage": topology.LocalHAProxyImage,
+		"warren:application":  topology.SampleApplicationFile,
+	}
+	maps.Copy(settings, config)
+
+	enabled, _ := config["warren:monitoring"].(bool)
+	given, isMap := config["warren:monitoring"].(map[string]any)
+	if enabled || isMap && given["remote"] == nil {
+		monitoring := map[string]any{
+			"prometheusImage": topology.LocalPrometheusImage, "alertmanagerImage": topology.LocalAlertmanagerImage,
+		}
+		maps.Copy(monitoring, given)
+		settings["warren:monitoring"] = monitoring
+	}
+	return settings
 }
 
 // Command returns a command that runs in the project directory and uses the stack's state.

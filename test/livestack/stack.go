@@ -56,7 +56,7 @@ func NewExample(t *testing.T, dir, project string) *Stack {
 	d, err := newDeployment(t.Context(), t.TempDir(), filepath.Join("examples", dir),
 		map[string]any{
 			project + ":ports": FreePorts(t),
-			project + ":image": topology.DefaultImage, project + ":haproxyImage": topology.DefaultHAProxyImage,
+			project + ":image": topology.LocalImage, project + ":haproxyImage": topology.LocalHAProxyImage,
 		})
 	require.NoError(t, err)
 	d.Cluster = project + "-" + d.Name

@@ -43,8 +43,8 @@ func newSite(t *testing.T, name string, tls topology.TLS) site {
 	s.lab, err = hosts.Up(t.Context(), name, netip.Prefix{}, len(s.disks))
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, s.lab.Down(context.WithoutCancel(t.Context()))) })
-	require.NoError(t, s.lab.Load(t.Context(), topology.DefaultImage, topology.DefaultHAProxyImage,
-		topology.DefaultPrometheusImage, topology.DefaultAlertmanagerImage))
+	require.NoError(t, s.lab.Load(t.Context(), topology.LocalImage, topology.LocalHAProxyImage,
+		topology.LocalPrometheusImage, topology.LocalAlertmanagerImage))
 	var configuredHosts []topology.Host
 	for i, h := range s.lab.Hosts {
 		configuredHosts = append(configuredHosts, topology.Host{

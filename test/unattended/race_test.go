@@ -111,7 +111,7 @@ func newRaceSite(t *testing.T) raceSite {
 	lab, err := hosts.Up(t.Context(), "race", netip.Prefix{}, 3)
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, lab.Down(context.WithoutCancel(t.Context()))) })
-	require.NoError(t, lab.Load(t.Context(), topology.DefaultImage, topology.DefaultHAProxyImage))
+	require.NoError(t, lab.Load(t.Context(), topology.LocalImage, topology.LocalHAProxyImage))
 	var configured []topology.Host
 	for _, h := range lab.Hosts {
 		configured = append(configured, topology.Host{Name: h.Name, Engine: h.Engine, Address: h.Address.String()})

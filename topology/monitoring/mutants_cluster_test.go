@@ -26,7 +26,7 @@ func promtoolInImage(t *testing.T) func(dir string, args ...string) (string, err
 	return func(dir string, args ...string) (string, error) {
 		command := exec.CommandContext(t.Context(), "docker", append([]string{
 			"run", "--rm", "--network", "none", "--volume", dir + ":/rules:ro", "--workdir", "/rules",
-			"--entrypoint", "promtool", topology.DefaultPrometheusImage,
+			"--entrypoint", "promtool", topology.LocalPrometheusImage,
 		}, args...)...)
 		output, err := command.CombinedOutput()
 		return string(output), err

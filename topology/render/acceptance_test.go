@@ -229,7 +229,7 @@ func newDocker(t *testing.T) dockerEngine {
 func (d dockerEngine) checkHAProxyConf(t *testing.T, conf []byte) error {
 	const path = "/tmp/haproxy.cfg"
 	cert := testCertificate(t)
-	result, err := d.Probe(t.Context(), topology.DefaultHAProxyImage,
+	result, err := d.Probe(t.Context(), topology.LocalHAProxyImage,
 		[]string{"haproxy", "-dW", "-c", "-f", path},
 		engine.File{Path: path, Content: string(conf)},
 		engine.File{Path: topology.LoadBalancerCertificatePath, Content: cert.PEM()},

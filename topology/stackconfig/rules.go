@@ -193,8 +193,8 @@ func checkLogDriver(c checker, driver string) {
 func checkApplication(c checker, files topology.FilesConfig) {
 	for _, file := range files {
 		if !filepath.IsLocal(file) {
-			c.invalid(file, "use the path of a file in the project directory, such as "+
-				topology.DefaultApplicationFile+", a list of such paths, or [] for none")
+			c.invalid(file, "use the path of a file in the project directory, such as app.yaml, "+
+				"a list of such paths, or [] for none")
 		}
 	}
 }

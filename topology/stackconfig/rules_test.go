@@ -22,7 +22,7 @@ func TestDefaultsMatchTheTutorialCluster(t *testing.T) {
 		{Name: "rabbit2", Type: topology.Disc, AMQPPort: 5673, ManagementPort: 15673},
 		{Name: "rabbit3", Type: topology.Disc, AMQPPort: 5674, ManagementPort: 15674},
 	}, c.Nodes)
-	assert.Equal(t, topology.DefaultHAProxyImage, c.HAProxyImage)
+	assert.Equal(t, topology.OfficialHAProxyImage, c.HAProxyImage)
 	assert.Equal(t, 5671, c.Ports.LoadBalancerAMQP)
 	assert.Equal(t, 15671, c.Ports.LoadBalancerManagement)
 	assert.Equal(t, 8404, c.Ports.Stats)

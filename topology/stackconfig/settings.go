@@ -15,12 +15,12 @@ func settings(c *topology.Config) []section {
 		define("nodes", &c.Nodes, topology.NodesConfig{Count: 3},
 			"The number of nodes, from 3 to 15 and preferably odd. Alternatively, a list of nodes with the keys "+
 				"`name`, `type`, `amqpPort`, `managementPort` and `host`.", checkNodes),
-		define("image", &c.Image, topology.DefaultImage,
+		define("image", &c.Image, topology.OfficialImage,
 			"The RabbitMQ [image](#images).",
-			imageReference(topology.DefaultImage), checkImageTag),
-		define("haproxyImage", &c.HAProxyImage, topology.DefaultHAProxyImage,
+			imageReference(topology.OfficialImage), checkImageTag),
+		define("haproxyImage", &c.HAProxyImage, topology.OfficialHAProxyImage,
 			"The HAProxy image for the load balancer.",
-			imageReference(topology.DefaultHAProxyImage)),
+			imageReference(topology.OfficialHAProxyImage)),
 		define("series", &c.Series, "",
 			"The RabbitMQ series, such as `\"4.3\"`. Set it if the image's tag does not include the series.",
 			checkSeries,
@@ -47,19 +47,24 @@ func settings(c *topology.Config) []section {
 				"plus one, and so on.",
 			checkPorts,
 		).withDefaultText("as below"),
-		define("ports.amqp", &ports.AMQP, 5672, "The AMQP port of the first node.",
-			standardPortOnHosts(topology.AMQPPort)),
-		define("ports.management", &ports.Management, 15672,
-			"The management port of the first node.", standardPortOnHosts(topology.ManagementPort)),
-		define("ports.loadBalancerAmqp", &ports.LoadBalancerAMQP, 5671, "The AMQP port of the load balancer."),
-		define("ports.loadBalancerManagement", &ports.LoadBalancerManagement, 15671,
-			"The management port of the load balancer."),
+		define("ports.amqp", &ports.AMQP, 0,
+			"The AMQP port of the first node.", standardPortOnHosts(topology.AMQPPort),
+		).withDefaultText("`5673`, or `5672` on several hosts"),
+		define("ports.management", &ports.Management, 0,
+			"The management port of the first node.", standardPortOnHosts(topology.ManagementPort),
+		).withDefaultText("`15673`, or `15672` on several hosts"),
+		define("ports.loadBalancerAmqp", &ports.LoadBalancerAMQP, 0,
+			"The AMQP port of the load balancer.",
+		).withDefaultText("`5672`, or `5670` on several hosts"),
+		define("ports.loadBalancerManagement", &ports.LoadBalancerManagement, 0,
+			"The management port of the load balancer.",
+		).withDefaultText("`15672`, or `15670` on several hosts"),
 		define("ports.loadBalancerAmqpTls", &ports.LoadBalancerAMQPTLS, 0,
-			"The load balancer's port for AMQP over [TLS](tls.md).").withDefaultText("the plain-text port plus " +
-			"`tlsOffset`"),
+			"The load balancer's port for AMQP over [TLS](tls.md).",
+		).withDefaultText("`5671`, or your `loadBalancerAmqp` plus `tlsOffset`"),
 		define("ports.loadBalancerManagementTls", &ports.LoadBalancerManagementTLS, 0,
-			"The load balancer's port for the management UI over TLS.").withDefaultText("the plain-text port plus " +
-			"`tlsOffset`"),
+			"The load balancer's port for the management UI over TLS.",
+		).withDefaultText("`15671`, or your `loadBalancerManagement` plus `tlsOffset`"),
 		define("ports.mqtt", &ports.MQTT, 1883,
 			"The load balancer's MQTT port, if the [plugin](#other-protocols) is enabled. On one machine, "+
 				"the nodes use the following port numbers (1884, 1885 and so on). On several hosts, every node uses "+
@@ -189,10 +194,10 @@ func settings(c *topology.Config) []section {
 		define("monitoring.remote", &monitoring.Remote, "",
 			"The URL of [an existing Prometheus](monitoring.md#use-your-own-prometheus-or-grafana) to use instead "+
 				"of running one in the stack.", checkRemote),
-		define("monitoring.prometheusImage", &monitoring.PrometheusImage, topology.DefaultPrometheusImage,
-			"The Prometheus image.", imageReference(topology.DefaultPrometheusImage)),
-		define("monitoring.alertmanagerImage", &monitoring.AlertmanagerImage, topology.DefaultAlertmanagerImage,
-			"The Alertmanager image.", imageReference(topology.DefaultAlertmanagerImage)),
+		define("monitoring.prometheusImage", &monitoring.PrometheusImage, topology.OfficialPrometheusImage,
+			"The Prometheus image.", imageReference(topology.OfficialPrometheusImage)),
+		define("monitoring.alertmanagerImage", &monitoring.AlertmanagerImage, topology.OfficialAlertmanagerImage,
+			"The Alertmanager image.", imageReference(topology.OfficialAlertmanagerImage)),
 		define("monitoring.grafanaImage", &monitoring.GrafanaImage, "",
 			"A Grafana image, such as `grafana/grafana:12.2.0`. If it is set, the stack runs Grafana with Warren's "+
 				"dashboards.",
@@ -209,9 +214,9 @@ func settings(c *topology.Config) []section {
 		secret("userPasswords", "generated",
 			"The passwords of [application users](application.md#users-and-passwords), by username. Set it as a "+
 				"secret."),
-		define("application", &c.Application, topology.FilesConfig{topology.DefaultApplicationFile},
+		define("application", &c.Application, topology.FilesConfig{},
 			"The [definitions file](application.md) that declares your queues, exchanges and users. Also accepts a "+
-				"list of files, or `[]` for none.", checkApplication),
+				"list of files.", checkApplication),
 	}}}
 }
 

@@ -42,43 +42,6 @@ func Parse(stack string, raw map[string]string) (*topology.Cluster, error) {
 	return New(stack, config, problems...)
 }
 
-// ForProduction fills in the defaults of an installed release of Warren, where they differ from the
-// defaults in a clone of the repository. An installed release uses the official images, publishes
-// RabbitMQ's standard ports on the load balancer, and by default loads no definitions files.
-func ForProduction(c topology.Config) topology.Config {
-	c.Image = cmp.Or(c.Image, topology.OfficialImage)
-	c.HAProxyImage = cmp.Or(c.HAProxyImage, topology.OfficialHAProxyImage)
-	m := &c.Monitoring
-	m.PrometheusImage = cmp.Or(m.PrometheusImage, topology.OfficialPrometheusImage)
-	m.AlertmanagerImage = cmp.Or(m.AlertmanagerImage, topology.OfficialAlertmanagerImage)
-	if c.Application == nil {
-		c.Application = topology.FilesConfig{}
-	}
-
-	// Give the load balancer the standard TLS ports only if the operator has not set its plain-text ports.
-	// Otherwise the TLS ports stay unset here, and the function derive later sets them to the plain-text ports
-	// plus Ports.TLSOffset.
-	p := &c.Ports
-	if p.LoadBalancerAMQP == 0 {
-		p.LoadBalancerAMQPTLS = cmp.Or(p.LoadBalancerAMQPTLS, topology.AMQPTLSPort)
-	}
-	if p.LoadBalancerManagement == 0 {
-		p.LoadBalancerManagementTLS = cmp.Or(p.LoadBalancerManagementTLS, topology.ManagementTLSPort)
-	}
-	if len(c.Hosts) > 0 {
-		// The standard plain-text ports are taken, because the nodes use them to reach each other.
-		p.LoadBalancerAMQP = cmp.Or(p.LoadBalancerAMQP, 5670)
-		p.LoadBalancerManagement = cmp.Or(p.LoadBalancerManagement, 15670)
-		return c
-	}
-	// On one machine, the load balancer gets the standard ports, and the nodes' ports start one higher.
-	p.AMQP = cmp.Or(p.AMQP, topology.AMQPPort+1)
-	p.Management = cmp.Or(p.Management, topology.ManagementPort+1)
-	p.LoadBalancerAMQP = cmp.Or(p.LoadBalancerAMQP, topology.AMQPPort)
-	p.LoadBalancerManagement = cmp.Or(p.LoadBalancerManagement, topology.ManagementPort)
-	return c
-}
-
 // build fills in the defaults and applies the rules. The cluster is usable only if there are no problems.
 func build(stack string, config topology.Config) (*topology.Cluster, topology.Problems) {
 	cluster := &topology.Cluster{Stack: stack, Config: config}
@@ -140,13 +103,37 @@ func derive(c *topology.Cluster) {
 		int64(diskPerMemory*float64(c.MemoryLimit.Bytes())))
 	c.DiskFreeLimit = cmp.Or(c.DiskFreeLimit, topology.Size(strconv.FormatInt(defaultDiskFreeLimit, 10)))
 
-	p := &c.Ports
-	p.LoadBalancerAMQPTLS = cmp.Or(p.LoadBalancerAMQPTLS, p.LoadBalancerAMQP+p.TLSOffset)
-	p.LoadBalancerManagementTLS = cmp.Or(p.LoadBalancerManagementTLS, p.LoadBalancerManagement+p.TLSOffset)
-
+	derivePorts(&c.Ports, c.HasHosts())
 	c.LoadBalancers = cmp.Or(c.LoadBalancers, min(defaultLoadBalancers, len(c.HostNames())))
 	c.Nodes = nodesOf(c.Config)
 	assignHosts(c)
+}
+
+// derivePorts fills in the AMQP and management ports. The load balancer gets RabbitMQ's standard ports
+// wherever that is possible.
+func derivePorts(p *topology.PortsConfig, hasHosts bool) {
+	// If the operator has chosen a plain-text port, the TLS port follows it.
+	if p.LoadBalancerAMQP != 0 {
+		p.LoadBalancerAMQPTLS = cmp.Or(p.LoadBalancerAMQPTLS, p.LoadBalancerAMQP+p.TLSOffset)
+	}
+	if p.LoadBalancerManagement != 0 {
+		p.LoadBalancerManagementTLS = cmp.Or(p.LoadBalancerManagementTLS, p.LoadBalancerManagement+p.TLSOffset)
+	}
+	p.LoadBalancerAMQPTLS = cmp.Or(p.LoadBalancerAMQPTLS, topology.AMQPTLSPort)
+	p.LoadBalancerManagementTLS = cmp.Or(p.LoadBalancerManagementTLS, topology.ManagementTLSPort)
+
+	if hasHosts {
+		// The nodes need the standard plain-text ports to reach each other.
+		p.AMQP = cmp.Or(p.AMQP, topology.AMQPPort)
+		p.Management = cmp.Or(p.Management, topology.ManagementPort)
+		p.LoadBalancerAMQP = cmp.Or(p.LoadBalancerAMQP, 5670)
+		p.LoadBalancerManagement = cmp.Or(p.LoadBalancerManagement, 15670)
+		return
+	}
+	p.AMQP = cmp.Or(p.AMQP, topology.AMQPPort+1)
+	p.Management = cmp.Or(p.Management, topology.ManagementPort+1)
+	p.LoadBalancerAMQP = cmp.Or(p.LoadBalancerAMQP, topology.AMQPPort)
+	p.LoadBalancerManagement = cmp.Or(p.LoadBalancerManagement, topology.ManagementPort)
 }
 
 // nodesOf returns the configured nodes, with their names, types and ports filled in.

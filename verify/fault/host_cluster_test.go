@@ -111,7 +111,7 @@ func startFakeNodes(t *testing.T, c *cluster.Cluster) {
 		created, err := docker.ContainerCreate(t.Context(), client.ContainerCreateOptions{
 			Name: n.Container,
 			Config: &container.Config{
-				Image:      topology.DefaultHAProxyImage,
+				Image:      topology.LocalHAProxyImage,
 				Entrypoint: []string{"sh", "-c", "printf '" + conf + "' >/tmp/c && exec haproxy -db -f /tmp/c"},
 			},
 			HostConfig: &container.HostConfig{
@@ -137,7 +137,7 @@ func awaitFakeNode(t *testing.T, h hosts.Host) {
 //cluster:long
 func TestHostPowerFaults(t *testing.T) {
 	l, c := bareHosts(t, "power")
-	require.NoError(t, l.Load(t.Context(), topology.DefaultHAProxyImage))
+	require.NoError(t, l.Load(t.Context(), topology.LocalHAProxyImage))
 	startFakeNodes(t, c)
 	hosts := c.Outputs().Hosts
 	for _, h := range l.Hosts {

@@ -1,9 +1,12 @@
 package topology
 
 import (
+	"os"
+	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestImagesAreRecognizedByTheirReferences(t *testing.T) {
@@ -19,4 +22,15 @@ func TestImagesAreRecognizedByTheirReferences(t *testing.T) {
 		assert.False(t, IsOfficialImage(image), image)
 	}
 	assert.False(t, IsOwnImage("example.com/"+LocalImage))
+}
+
+// A stack must get the same image from `make up`, which runs the script, as from a plain `pulumi up`.
+func TestTheBuildScriptPullsTheSameOfficialImages(t *testing.T) {
+	script, err := os.ReadFile("../images/build")
+	require.NoError(t, err)
+	entries := regexp.MustCompile(`(\w+:[\d.]+)\) +official=(\w\S+)`).FindAllStringSubmatch(string(script), -1)
+	require.NotEmpty(t, entries)
+	for _, entry := range entries {
+		assert.Equal(t, OfficialEquivalent(ImagePrefix+entry[1]), entry[2])
+	}
 }

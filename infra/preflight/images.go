@@ -2,6 +2,7 @@ package preflight
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -55,18 +56,38 @@ func pullOnHost(
 		err := docker.Pull(ctx, image.reference, report)
 		switch {
 		case err == nil:
-		case topology.IsOwnImage(image.reference): // Warren builds this image, so no registry has it.
-			problem := fmt.Sprintf("the image %s is missing: run `warren images --stack %s`", image.reference,
-				cluster.Stack)
-			if image.setting != "" {
-				problem += ", or set " + image.setting + " to another image"
+		case topology.IsOwnImage(image.reference): // No registry has an image of this name.
+			if err := tagOfficialImage(ctx, docker, cluster, image.reference, report); err != nil {
+				problems = append(problems, err.Error())
 			}
-			problems = append(problems, problem)
 		default:
 			problems = append(problems, fmt.Sprintf("%s: %v", image.setting, err))
 		}
 	}
 	return problems
+}
+
+// tagOfficialImage provides one of Warren's own images in the way that images/build tries first: it pulls
+// the equivalent official image, and tags it. If that is not possible, the error says how to build the image.
+func tagOfficialImage(
+	ctx context.Context, docker *engine.Client, cluster *topology.Cluster, image string, report progress.Func,
+) error {
+	missing := fmt.Sprintf("the image %s is missing: run `make images STACK=%s` in a clone of Warren, or "+
+		"run `warren images --stack %[2]s`", image, cluster.Stack)
+	official := topology.OfficialEquivalent(image)
+	// Hosts get copies of one image. Otherwise, a new host could run the official image next to hosts with a
+	// local build, which has another version of Erlang.
+	if official == "" || cluster.HasHosts() {
+		return errors.New(missing)
+	}
+	if err := docker.Pull(ctx, official, report); err != nil {
+		return fmt.Errorf("%s. These commands also work without a registry.\n    The official image was tried "+
+			"first, but %w", missing, err)
+	}
+	if _, err := docker.ImageTag(ctx, client.ImageTagOptions{Source: official, Target: image}); err != nil {
+		return fmt.Errorf("tagging the image %s as %s: %w", official, image, err)
+	}
+	return nil
 }
 
 // mergeProblems combines the problems of all hosts into one list. A problem that several hosts share is

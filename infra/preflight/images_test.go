@@ -29,8 +29,31 @@ func TestMissingImagesArePulled(t *testing.T) {
 	assert.Equal(t, []string{"Pulling rabbitmq:4.3."}, progress)
 }
 
+func TestALocalImageIsATagOfTheOfficialImage(t *testing.T) {
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Image: topology.LocalImage})
+	require.NoError(t, err)
+	var tags []string
+	docker := &enginetest.Fake{
+		MissingImages: map[string]error{topology.LocalImage: nil, topology.OfficialImage: errors.New("dial tcp")},
+		Handlers: map[string]http.HandlerFunc{
+			"POST /images/" + topology.OfficialImage + "/tag": func(_ http.ResponseWriter, r *http.Request) {
+				tags = append(tags, r.FormValue("repo")+":"+r.FormValue("tag"))
+			},
+		},
+	}
+	err = PullImages(t.Context(), docker.Group(), cluster, func(string) {})
+	require.ErrorContains(t, err, "run `make images STACK=test`")
+	require.ErrorContains(t, err, "the engine cannot reach")
+	assert.Empty(t, tags)
+
+	docker.MissingImages[topology.OfficialImage] = nil
+	require.NoError(t, PullImages(t.Context(), docker.Group(), cluster, func(string) {}))
+	assert.NotContains(t, docker.MissingImages, topology.OfficialImage)
+	assert.Equal(t, []string{"docker.io/" + topology.LocalImage}, tags)
+}
+
 func TestEachImageThatCannotBePulledIsReportedOnce(t *testing.T) {
-	config := topology.Config{Image: "rabbitmq:4.3", Hosts: threeHosts()}
+	config := topology.Config{Image: "rabbitmq:4.3", HAProxyImage: topology.LocalHAProxyImage, Hosts: threeHosts()}
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
 	docker := &enginetest.Fake{MissingImages: map[string]error{

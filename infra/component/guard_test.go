@@ -38,6 +38,7 @@ func TestARefusalSaysWhatWouldBeLost(t *testing.T) {
 		"a classic queue moves":  {three, edit{"hosts", three.hosts(4, 2, 3)}, "invoices"},
 		"the only replica moves": {three, edit{"hosts", three.hosts(1, 4, 3)}, "single"},
 		"a majority moves":       {three, edit{"hosts", three.hosts(1, 4, 5)}, "do not form a running majority"},
+		"two nodes move":         {three, edit{"hosts", three.hosts(1, 4, 5)}, "one node in each deployment"},
 		"a stopped node moves":   {stopped, edit{"hosts", stopped.hosts(1, 2, 4)}, "a running majority"},
 		"hosts are reordered":    {three, edit{"hosts", three.hosts(1, 3, 2)}, "to host h3, where rabbit3 is"},
 		"machines are swapped":   {three, edit{"hosts", three.hostsWithOldNames(1, 3, 2)}, "its previous name"},

@@ -23,11 +23,11 @@ config:
   image:
     type: string
     description: The RabbitMQ image.
-    default: "warren/rabbitmq:4.3"
+    default: "rabbitmq:4.3.6-management"
   haproxyImage:
     type: string
     description: The HAProxy image for the load balancer.
-    default: "warren/haproxy:3.2"
+    default: "haproxy:3.2.26"
   series:
     type: string
     description: The RabbitMQ series, such as "4.3". Set it if the image's tag does not include the series.
@@ -66,10 +66,6 @@ config:
       The ports that are published on the host. On one machine, the second node uses the first node's
       ports plus one, and so on.
     default:
-      amqp: 5672
-      management: 15672
-      loadBalancerAmqp: 5671
-      loadBalancerManagement: 15671
       mqtt: 1883
       stomp: 61613
       stream: 5552
@@ -202,7 +198,6 @@ config:
     default: "admin"
   application:
     description: >-
-      The definitions file that declares your queues, exchanges and users. Also accepts a list of files,
-      or [] for none.
-    default: "examples/application/app.yaml"
+      The definitions file that declares your queues, exchanges and users. Also accepts a list of files.
+    default: []
 # End of what is generated.

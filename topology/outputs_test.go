@@ -30,18 +30,18 @@ func TestOutputsHaveTheExpectedKeys(t *testing.T) {
 	}, slices.Sorted(maps.Keys(outputs)))
 	assert.Equal(t, map[string]any{
 		"name": "rabbit2", "nodeName": "rabbit@rabbit2", "container": "warren-dev-rabbit2", "type": "disc",
-		"amqpPort": 5673.0, "managementPort": 15673.0, "joinJob": "warren-dev-rabbit2-join",
+		"amqpPort": 5674.0, "managementPort": 15674.0, "joinJob": "warren-dev-rabbit2-join",
 	}, outputs["nodes"].([]any)[1])
 	assert.Equal(t, map[string]any{
 		"container": "warren-dev-haproxy", "config": "warren-dev-haproxy-config",
-		"amqpPort": 5671.0, "managementPort": 15671.0, "statsPort": 8404.0,
+		"amqpPort": 5672.0, "managementPort": 15672.0, "statsPort": 8404.0,
 	}, outputs["loadBalancer"])
 	assert.Equal(t, []any{outputs["loadBalancer"]}, outputs["loadBalancers"])
 	assert.Equal(t, "dev", outputs["stack"])
 	assert.Equal(t, "warren-dev-reconcile", outputs["reconcileJob"])
 	assert.Equal(t, "warren-dev", outputs["network"])
-	assert.Equal(t, "http://127.0.0.1:15671", outputs["managementUrl"])
-	assert.Equal(t, []any{"http://127.0.0.1:15671"}, outputs["managementUrls"])
+	assert.Equal(t, "http://127.0.0.1:15672", outputs["managementUrl"])
+	assert.Equal(t, []any{"http://127.0.0.1:15672"}, outputs["managementUrls"])
 	assert.Equal(t, "http://127.0.0.1:8404/stats", outputs["statsUrl"])
 	assert.Equal(t, "4.3", outputs["rabbitmqSeries"])
 }
@@ -53,7 +53,7 @@ func TestAMQPURLsEscapeCredentials(t *testing.T) {
 		out := c.Outputs(topology.Secrets{AdminPassword: password})
 		require.Len(t, out.AMQPURLs, 3)
 		// urls maps each expected port to its URL: the load balancer, the first node and the third node.
-		urls := map[int]string{5671: out.AMQPURL, 5672: out.AMQPURLs[0], 5674: out.AMQPURLs[2]}
+		urls := map[int]string{5672: out.AMQPURL, 5673: out.AMQPURLs[0], 5675: out.AMQPURLs[2]}
 		for port, text := range urls {
 			uri, err := amqp.ParseURI(text)
 			require.NoError(t, err)
@@ -74,8 +74,8 @@ func TestAMQPURLsEscapeCredentials(t *testing.T) {
 
 func TestURLsUseAConnectableAddress(t *testing.T) {
 	for bind, want := range map[string]string{
-		"0.0.0.0": "http://127.0.0.1:15671", "::": "http://[::1]:15671", "::1": "http://[::1]:15671",
-		"192.0.2.7": "http://192.0.2.7:15671",
+		"0.0.0.0": "http://127.0.0.1:15672", "::": "http://[::1]:15672", "::1": "http://[::1]:15672",
+		"192.0.2.7": "http://192.0.2.7:15672",
 	} {
 		c, err := stackconfig.New("dev", topology.Config{BindAddress: bind})
 		require.NoError(t, err)
@@ -103,11 +103,10 @@ func TestEndpointsOfUsers(t *testing.T) {
 	adminOutputs := c.Outputs(topology.Secrets{AdminPassword: "admin's"})
 	adminOutputs.Users = map[string]topology.UserOutput{"app": c.UserOutput("app", "p@ss", "shop")}
 	appOutputs := adminOutputs.AsUser("app")
-	// The TLS ports are the default plain-text ports plus 100: 5671 for the load balancer, and 5673 for the
-	// second node.
-	assert.Equal(t, "amqps://app:p%40ss@127.0.0.1:5771/shop", appOutputs.AMQPURL)
+	// The load balancer has the standard TLS port, and a node has its plain-text port plus 100.
+	assert.Equal(t, "amqps://app:p%40ss@127.0.0.1:5671/shop", appOutputs.AMQPURL)
 	assert.Equal(t, []string{appOutputs.AMQPURL}, appOutputs.BalancedAMQPURLs)
-	assert.Equal(t, "amqps://app:p%40ss@127.0.0.1:5773/shop", appOutputs.AMQPURLs[1])
+	assert.Equal(t, "amqps://app:p%40ss@127.0.0.1:5774/shop", appOutputs.AMQPURLs[1])
 	assert.Equal(t, "admin's", appOutputs.Password, "the administrator's password must not change")
 	assert.Equal(t, adminOutputs, appOutputs.AsAdministrator())
 	assert.Equal(t, adminOutputs, adminOutputs.AsAdministrator())
@@ -122,5 +121,5 @@ func TestRedactedOutputsHaveNoSecret(t *testing.T) {
 	text, err := json.Marshal(out.AsUser("app").Redacted())
 	require.NoError(t, err)
 	assert.NotContains(t, string(text), "s3cret")
-	assert.Contains(t, string(text), "amqp://app:xxxxx@127.0.0.1:5671/%2F")
+	assert.Contains(t, string(text), "amqp://app:xxxxx@127.0.0.1:5672/%2F")
 }

@@ -34,15 +34,15 @@ func TestPortsWithTLS(t *testing.T) {
 		}
 		return ports
 	}
-	assert.Equal(t, []int{5673, 15673, 5671, 15671, 8404}, hostPorts(clusterWithTLS(t, topology.TLSOff)))
-	assert.Equal(t, []int{5673, 5773, 15673, 15773, 5671, 5771, 15671, 15771, 8404, 8504},
+	assert.Equal(t, []int{5674, 15674, 5672, 15672, 8404}, hostPorts(clusterWithTLS(t, topology.TLSOff)))
+	assert.Equal(t, []int{5674, 5774, 15674, 15774, 5672, 5671, 15672, 15671, 8404, 8504},
 		hostPorts(clusterWithTLS(t, topology.TLSOptional)))
-	assert.Equal(t, []int{5773, 15773, 5771, 15771, 8504}, hostPorts(clusterWithTLS(t, topology.TLSRequired)))
+	assert.Equal(t, []int{5774, 15774, 5671, 15671, 8504}, hostPorts(clusterWithTLS(t, topology.TLSRequired)))
 	multiHost, err := stackconfig.New("test",
 		topology.Config{TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c")})
 	require.NoError(t, err)
 	// On several hosts, each node uses the ports that the first node uses on a single machine.
-	assert.Equal(t, []int{5772, 15772, 5771, 15771, 8504}, hostPorts(multiHost))
+	assert.Equal(t, []int{5772, 15772, 5671, 15671, 8504}, hostPorts(multiHost))
 	assert.NotContains(t, multiHost.InterHostPorts(), topology.AMQPPort)
 	assert.NotContains(t, multiHost.InterHostPorts(), topology.ManagementPort)
 }
@@ -94,10 +94,10 @@ func TestOutputsWithTLS(t *testing.T) {
 		for _, url := range append([]string{out.AMQPURL, out.InternalAMQPURL}, out.AMQPURLs...) {
 			assert.True(t, strings.HasPrefix(url, "amqps://"), mode)
 		}
-		assert.Equal(t, "https://127.0.0.1:15771", out.ManagementURL)
+		assert.Equal(t, "https://127.0.0.1:15671", out.ManagementURL)
 		assert.Equal(t, "https://127.0.0.1:8504/stats", out.StatsURL)
-		assert.Equal(t, 5772, out.Nodes[0].AMQPPort)
-		assert.Equal(t, 15772, out.Nodes[0].ManagementPort)
+		assert.Equal(t, 5773, out.Nodes[0].AMQPPort)
+		assert.Equal(t, 15773, out.Nodes[0].ManagementPort)
 		assert.Equal(t, 8504, out.LoadBalancer.StatsPort)
 		assert.Contains(t, c.UserOutput("app", "x", "/").AMQPURL, "amqps://")
 	}

@@ -129,10 +129,10 @@ permissions: [{user: orders, vhost: shop, configure: a, write: a, read: a}]`)
 	secrets := topology.Secrets{ErlangCookie: "cookie"}
 	users := userOutputs(cluster, secrets, app, map[string]string{"mail": "p@ss"})
 	require.Len(t, users, 2)
-	assert.Equal(t, "amqp://mail:p%40ss@127.0.0.1:5671/%2F", users["mail"].AMQPURL)
+	assert.Equal(t, "amqp://mail:p%40ss@127.0.0.1:5672/%2F", users["mail"].AMQPURL)
 	// "orders" has no configured password, so it gets one that is derived from the Erlang cookie.
 	assert.Len(t, users["orders"].Password, 32)
-	assert.Equal(t, "amqp://orders:"+users["orders"].Password+"@127.0.0.1:5671/shop", users["orders"].AMQPURL)
+	assert.Equal(t, "amqp://orders:"+users["orders"].Password+"@127.0.0.1:5672/shop", users["orders"].AMQPURL)
 	// There is one URL for each of the three nodes.
 	assert.Len(t, users["orders"].AMQPURLs, 3)
 	assert.NotEqual(t, secrets.UserPassword("orders"), secrets.UserPassword("mail"))

@@ -20,7 +20,9 @@ type ClusterArgs struct {
 	// engine, and cannot be changed later. The default is "<project>-<stack>-<component>".
 	Name string
 	// Settings contains the settings described in docs/configuration.md. Paths are relative to the project
-	// directory. A second cluster on the same machine needs different Ports.
+	// directory. For an inline program of the Automation API, that is the closest directory with a Pulumi.yaml
+	// at or above the working directory, or else the working directory. A second cluster on the same machine
+	// needs different Ports.
 	Settings topology.Config
 	// Definitions contains the application's users, queues and policies as YAML or JSON. They are added to the
 	// definitions in the files that Settings.Application lists.

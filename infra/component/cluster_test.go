@@ -247,8 +247,8 @@ func TestPortsAreBound(t *testing.T) {
 		}
 	}
 	assert.Equal(t, map[string][]float64{
-		"rabbit1": {5672, 15672}, "rabbit2": {5673, 15673}, "rabbit3": {5674, 15674},
-		"haproxy": {5671, 15671, 8404},
+		"rabbit1": {5673, 15673}, "rabbit2": {5674, 15674}, "rabbit3": {5675, 15675},
+		"haproxy": {5672, 15672, 8404},
 	}, published)
 }
 

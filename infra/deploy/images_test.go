@@ -9,17 +9,17 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/enginetest"
+	"warren/topology"
 )
 
 // builtImages returns the images that EnsureImages asks the script images/build to build for the stack dev,
 // on an engine that has no images. In a test project, that script is a fake that just prints its arguments.
-// overrides contains settings of the form "key=value", which take precedence over the stack file.
-func (p *testProject) builtImages(overrides ...string) []string {
+func (p *testProject) builtImages() []string {
 	p.t.Helper()
 	(&enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /images/": enginetest.RespondError(http.StatusNotFound, "no such image"),
 	}}).Start(p.t)
-	s, output := p.openWith("dev", Options{Config: overrides})
+	s, output := p.open("dev")
 	require.NoError(p.t, s.EnsureImages(p.t.Context()))
 	return strings.Fields(output.String())
 }
@@ -29,17 +29,17 @@ func TestImagesOfAStack(t *testing.T) {
 		file string
 		want []string
 	}{
-		"empty file": {"", []string{"rabbitmq:4.3", "haproxy:3.2"}},
-		"defaults":   {"config: {}", []string{"rabbitmq:4.3", "haproxy:3.2"}},
-		"another of Warren's images": {"config:\n  'warren:image': \"warren/rabbitmq:3.10\" # the tutorial's\n",
-			[]string{"rabbitmq:3.10", "haproxy:3.2"}},
+		"empty file": {"", nil},
+		"defaults":   {"config: {}", nil},
+		"one of Warren's images": {"config:\n  'warren:image': \"warren/rabbitmq:3.10\" # the tutorial's\n",
+			[]string{"rabbitmq:3.10"}},
 		"official images": {"config:\n  warren:image: rabbitmq:4.3-management\n  warren:haproxyImage: " +
 			"haproxy:3.2\n",
 			nil},
 		"file with secrets and nested settings": {
 			"config:\n  warren:adminPassword:\n    secure: v1:abc\n  warren:ports:\n    amqp: 1\n" +
 				"  warren:image: warren/rabbitmq:4.0\n",
-			[]string{"rabbitmq:4.0", "haproxy:3.2"}},
+			[]string{"rabbitmq:4.0"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newProject(t, emptyState)
@@ -51,9 +51,11 @@ func TestImagesOfAStack(t *testing.T) {
 }
 
 func TestImagesIncludeTheMonitoringImages(t *testing.T) {
-	// monitored lists the images that are built for a stack with monitoring. The first two are needed by every
-	// stack.
-	monitored := []string{"rabbitmq:4.3", "haproxy:3.2", "prometheus:3.5", "alertmanager:0.33"}
+	// monitored lists the images of a stack with monitoring. The first two are needed by every stack.
+	monitored := []string{
+		topology.OfficialImage, topology.OfficialHAProxyImage,
+		topology.OfficialPrometheusImage, topology.OfficialAlertmanagerImage,
+	}
 	for name, tc := range map[string]struct {
 		file  string
 		flags []string
@@ -61,9 +63,8 @@ func TestImagesIncludeTheMonitoringImages(t *testing.T) {
 	}{
 		"enabled in the file": {"config:\n  warren:monitoring: true\n", nil, monitored},
 		"with settings":       {"config:\n  warren:monitoring:\n    retention: 1d\n", nil, monitored},
-		// A third-party Prometheus image is not built, so it is missing from the expected list.
 		"with an image": {"config:\n  warren:monitoring:\n    prometheusImage: prom/prometheus\n", nil,
-			append(monitored[:2:2], monitored[3])},
+			append(monitored[:2:2], "prom/prometheus", monitored[3])},
 		"enabled by a flag": {"", []string{"warren:monitoring=true"}, monitored},
 		"disabled by a flag": {"config:\n  warren:monitoring: true\n", []string{"warren:monitoring=false"},
 			monitored[:2]},
@@ -72,7 +73,8 @@ func TestImagesIncludeTheMonitoringImages(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := newProject(t, emptyState)
 			p.write("Pulumi.dev.yaml", tc.file)
-			assert.Equal(t, tc.want, p.builtImages(tc.flags...))
+			s, _ := p.openWith("dev", Options{Config: tc.flags})
+			assert.Equal(t, tc.want, s.settings.images())
 		})
 	}
 }

@@ -107,6 +107,6 @@ func TestPortsForHosts(t *testing.T) {
 	config.VirtualAddress = "192.0.2.99"
 	cluster, err = stackconfig.New("test", config)
 	require.NoError(t, err)
-	assert.Equal(t, "4369, 5771 to 5772, 6000 to 6015, 8406, 15691, 15700, 15772, 25672", portsOf("h1"),
+	assert.Equal(t, "4369, 5671, 5772, 6000 to 6015, 8406, 15691, 15700, 15772, 25672", portsOf("h1"),
 		"a node's agent connects to the virtual address")
 }

@@ -66,10 +66,10 @@ func TestOutputsOfHosts(t *testing.T) {
 	out := c.Outputs(topology.Secrets{AdminPassword: "p"})
 	assert.Equal(t, []string{"amqp://admin:p@192.0.2.1:5672/%2F", "amqp://admin:p@192.0.2.2:5672/%2F",
 		"amqp://admin:p@192.0.2.3:5672/%2F"}, out.AMQPURLs)
-	assert.Equal(t, []string{"amqp://admin:p@192.0.2.1:5671/%2F", "amqp://admin:p@192.0.2.2:5671/%2F"},
+	assert.Equal(t, []string{"amqp://admin:p@192.0.2.1:5670/%2F", "amqp://admin:p@192.0.2.2:5670/%2F"},
 		out.BalancedAMQPURLs)
 	assert.Equal(t, out.BalancedAMQPURLs[0], out.AMQPURL)
-	assert.Equal(t, "http://192.0.2.1:15671", out.ManagementURL)
+	assert.Equal(t, "http://192.0.2.1:15670", out.ManagementURL)
 	assert.Equal(t, "h2", out.Nodes[1].Host)
 	assert.Equal(t, "h2", out.LoadBalancers[1].Host)
 	assert.Equal(t, out.LoadBalancers[0], out.LoadBalancer)
@@ -156,8 +156,8 @@ func TestInvalidHostsAreReported(t *testing.T) {
 			"nodes[0].managementPort", "must use port 15672"},
 		"load balancer port used by the nodes": {rawSettings{"hosts": threeHosts, "ports": `{"stats":15692}`}, "ports",
 			"which the nodes use"},
-		"duplicate load balancer port": {rawSettings{"hosts": threeHosts, "ports": `{"stats":5671}`}, "ports",
-			"assigns port 5671 to AMQP of the load balancer and to statistics of the load balancer"},
+		"duplicate load balancer port": {rawSettings{"hosts": threeHosts, "ports": `{"stats":5670}`}, "ports",
+			"assigns port 5670 to AMQP of the load balancer and to statistics of the load balancer"},
 		"TLS port collides with an inter-host port": {rawSettings{"hosts": threeHosts, "tls": "required",
 			// The offset moves the AMQP port 5672 to 15691, which serves the nodes' metrics over TLS.
 			"ports": `{"tlsOffset":10019}`}, "ports", "assigns AMQP over TLS of the nodes port 15691"},
@@ -252,8 +252,8 @@ func TestVirtualAddress(t *testing.T) {
 		}
 		require.NoError(t, err, name)
 		out := cluster.Outputs(sampleSecrets)
-		assert.Contains(t, out.AMQPURL, "@192.0.2.99:5671/", name)
-		assert.Equal(t, "http://192.0.2.99:15671", out.ManagementURL, name)
+		assert.Contains(t, out.AMQPURL, "@192.0.2.99:5670/", name)
+		assert.Equal(t, "http://192.0.2.99:15670", out.ManagementURL, name)
 		assert.Contains(t, out.BalancedAMQPURLs[0], "@"+hosts[0].Address, name)
 		assert.NotEmpty(t, out.LoadBalancers[1].Keepalived, name)
 		assert.Contains(t, cluster.CertificateNames("haproxy"), "192.0.2.99", name)

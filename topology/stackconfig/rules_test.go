@@ -13,18 +13,18 @@ import (
 	"warren/topology"
 )
 
-func TestDefaultsMatchTheTutorialCluster(t *testing.T) {
+func TestDefaults(t *testing.T) {
 	c, err := Parse("dev", nil)
 	require.NoError(t, err)
 	assert.Empty(t, Warnings(c))
 	assert.Equal(t, []topology.Node{
-		{Name: "rabbit1", Type: topology.Disc, AMQPPort: 5672, ManagementPort: 15672},
-		{Name: "rabbit2", Type: topology.Disc, AMQPPort: 5673, ManagementPort: 15673},
-		{Name: "rabbit3", Type: topology.Disc, AMQPPort: 5674, ManagementPort: 15674},
+		{Name: "rabbit1", Type: topology.Disc, AMQPPort: 5673, ManagementPort: 15673},
+		{Name: "rabbit2", Type: topology.Disc, AMQPPort: 5674, ManagementPort: 15674},
+		{Name: "rabbit3", Type: topology.Disc, AMQPPort: 5675, ManagementPort: 15675},
 	}, c.Nodes)
 	assert.Equal(t, topology.OfficialHAProxyImage, c.HAProxyImage)
-	assert.Equal(t, 5671, c.Ports.LoadBalancerAMQP)
-	assert.Equal(t, 15671, c.Ports.LoadBalancerManagement)
+	assert.Equal(t, 5672, c.Ports.LoadBalancerAMQP)
+	assert.Equal(t, 15672, c.Ports.LoadBalancerManagement)
 	assert.Equal(t, 8404, c.Ports.Stats)
 	assert.Equal(t, "127.0.0.1", c.BindAddress)
 	assert.Equal(t, 0.6, c.MemoryHighWatermark)
@@ -125,8 +125,8 @@ var invalidConfigs = map[string]struct {
 	},
 	"negative port": {rawSettings{"ports": `{"stats":-1}`}, "ports", "statistics of the load balancer port -1"},
 	"load balancer on node's port": {
-		rawSettings{"ports": `{"loadBalancerAmqp":5673}`}, "ports",
-		"port 5673 to AMQP of rabbit2 and to AMQP of the load balancer",
+		rawSettings{"ports": `{"loadBalancerAmqp":5674}`}, "ports",
+		"port 5674 to AMQP of rabbit2 and to AMQP of the load balancer",
 	},
 	"ranges that overlap": {
 		rawSettings{"ports": `{"amqp":7000,"management":7002}`}, "ports",
@@ -184,8 +184,8 @@ var invalidConfigs = map[string]struct {
 		"port 9090 to Prometheus and to Grafana",
 	},
 	"Prometheus on a node's port": {
-		rawSettings{"monitoring": "true", "ports": `{"prometheus":15672}`}, "ports",
-		"port 15672 to management of rabbit1 and to Prometheus",
+		rawSettings{"monitoring": "true", "ports": `{"prometheus":15673}`}, "ports",
+		"port 15673 to management of rabbit1 and to Prometheus",
 	},
 	"node called prometheus": {
 		rawSettings{"nodes": `[{"name":"a"},{"name":"prometheus"},{"name":"c"}]`}, "nodes[1].name",

@@ -214,7 +214,7 @@ func settings(c *topology.Config) []section {
 		secret("userPasswords", "generated",
 			"The passwords of [application users](application.md#users-and-passwords), by username. Set it as a "+
 				"secret."),
-		define("application", &c.Application, topology.FilesConfig{},
+		define("application", &c.Application, nil,
 			"The [definitions file](application.md) that declares your queues, exchanges and users. Also accepts a "+
 				"list of files.", checkApplication),
 	}}}

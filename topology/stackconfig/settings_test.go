@@ -99,8 +99,6 @@ func defaultAsWritten(s setting) any {
 		return value.Count
 	case topology.MonitoringConfig:
 		return value.Enabled
-	case topology.FilesConfig:
-		return value[0]
 	case *bool:
 		return *value
 	}

@@ -21,10 +21,10 @@ const defaultLab = "lab"
 func newHosts() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "hosts",
-		Short: "Simulate several hosts on this machine (requires root)",
+		Short: "Simulate several hosts on this machine (requires Linux and root)",
 		Long: "Simulate several hosts on this machine. A set of simulated hosts is called a lab.\n\n" +
 			"Each host is a Docker engine in a network namespace, with its own address, storage and SSH\n" +
-			"server. A bridge connects the hosts. These commands require root.",
+			"server. A bridge connects the hosts. These commands require Linux and root.",
 		Example: "  warren-lab hosts up 3 > Pulumi.lab.yaml\n" +
 			"  warren-lab hosts off lab h2\n" +
 			"  warren-lab hosts down",

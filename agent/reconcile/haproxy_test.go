@@ -3,6 +3,7 @@ package reconcile
 import (
 	"bufio"
 	"net"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,7 +19,10 @@ func startFakeHAProxy(
 	t *testing.T, responses map[string]string,
 ) (socket string, stopAndListCommands func() []string) {
 	t.Helper()
-	socket = filepath.Join(t.TempDir(), "s")
+	dir, err := os.MkdirTemp("", "haproxy") // On macOS, t.TempDir is too long for the path of a Unix socket.
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	socket = filepath.Join(dir, "s")
 	l, err := net.Listen("unix", socket)
 	require.NoError(t, err)
 	commands := make(chan string, 10)

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -22,8 +23,8 @@ const killTimeout = time.Minute
 // Down removes the lab, which is a set of simulated hosts, with all its processes, its network and its
 // files.
 func (l *Lab) Down(ctx context.Context) error {
-	if os.Geteuid() != 0 {
-		return errNotRoot
+	if err := checkMachine(runtime.GOOS, os.Geteuid()); err != nil {
+		return err
 	}
 	err := parallel.Each(l.Hosts, func(h Host) error { return l.PowerOff(ctx, h) })
 	err = errors.Join(err, l.removeNetwork(ctx))
@@ -67,22 +68,20 @@ func (h Host) kill(ctx context.Context) error {
 	// The kernel releases a control group shortly after its last process has exited.
 	cgroupErr := wait.Within(ctx, killTimeout, pollInterval, "the removal of the control groups of host "+h.Name,
 		func(context.Context) error { return h.removeCgroups() })
-	return errors.Join(err, h.unmount(), cgroupErr)
+	return errors.Join(err, h.unmount(ctx), cgroupErr)
 }
 
 // unmount unmounts everything below the host's directories, in the reverse order of mounting.
-func (h Host) unmount() error {
+func (h Host) unmount(ctx context.Context) error {
 	table, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		return err
 	}
 	mounts := mountsBelow(string(table), h.stateDir(), h.runDir())
 	for i := len(mounts) - 1; i >= 0; i-- {
-		// With MNT_DETACH, a busy mount is removed as soon as it is no longer in use, for example by a process
-		// that is about to exit.
-		if unmountErr := syscall.Unmount(mounts[i], syscall.MNT_DETACH); unmountErr != nil {
-			err = errors.Join(err, fmt.Errorf("unmounting %s: %w", mounts[i], unmountErr))
-		}
+		// With --lazy, a busy mount is removed as soon as it is no longer in use, for example by a process that
+		// is about to exit. --no-canonicalize avoids any access to a FUSE mount whose server has been killed.
+		err = errors.Join(err, run(ctx, "umount", "--lazy", "--no-canonicalize", mounts[i]))
 	}
 	return err
 }

@@ -2,9 +2,9 @@
 // namespace, with its own address, storage and SSH server, and a bridge connects the hosts. This makes it
 // possible to test multi-host stacks and the loss of a host without additional machines.
 //
-// A set of simulated hosts is called a lab. Creating a lab requires root, because it creates network
-// namespaces and starts Docker engines. Every resource is named after the lab, so [Lab.Down] can find and
-// remove all of them, even if [Up] was killed partway through.
+// A set of simulated hosts is called a lab. Creating a lab requires Linux and root, because it creates
+// network namespaces and starts Docker engines. Every resource is named after the lab, so [Lab.Down] can find
+// and remove all of them, even if [Up] was killed partway through.
 package hosts
 
 import (

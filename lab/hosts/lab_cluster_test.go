@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -76,8 +77,8 @@ func pingEngine(ctx context.Context, h Host) error {
 
 func skipUnlessRoot(t *testing.T) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip(errNotRoot)
+	if err := checkMachine(runtime.GOOS, os.Geteuid()); err != nil {
+		t.Skip(err)
 	}
 }
 

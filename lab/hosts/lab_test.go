@@ -16,6 +16,13 @@ import (
 
 var testNetwork = netip.MustParsePrefix("10.77.0.0/24")
 
+func TestLabsRequireLinuxAndRoot(t *testing.T) {
+	assert.NoError(t, checkMachine("linux", 0))
+	assert.ErrorContains(t, checkMachine("linux", 1000), "require root")
+	assert.ErrorContains(t, checkMachine("darwin", 0), "require Linux")
+	assert.ErrorContains(t, checkMachine("darwin", 501), "require Linux")
+}
+
 func TestHostLookup(t *testing.T) {
 	l, err := newLab("lab", testNetwork, 2)
 	require.NoError(t, err)

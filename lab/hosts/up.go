@@ -10,16 +10,25 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 
 	"warren/internal/parallel"
 )
 
-// errNotRoot is returned when a user other than root tries to create or remove a lab (a set of simulated
-// hosts).
-var errNotRoot = errors.New("simulated hosts require root, because they need network namespaces and their " +
-	"own Docker engines")
+// checkMachine returns an error unless the given user can create and remove labs on the given operating
+// system.
+func checkMachine(system string, userID int) error {
+	const reason = "because they need network namespaces and their own Docker engines"
+	switch {
+	case system != "linux":
+		return fmt.Errorf("simulated hosts require Linux, %s: use a Linux virtual machine", reason)
+	case userID != 0:
+		return fmt.Errorf("simulated hosts require root, %s", reason)
+	}
+	return nil
+}
 
 // Up creates a lab of count hosts. If network is the zero value, Up chooses a free network. engines[i]
 // configures the Docker engine of host i. Hosts without an entry in engines run the Docker version that is
@@ -27,8 +36,8 @@ var errNotRoot = errors.New("simulated hosts require root, because they need net
 func Up(
 	ctx context.Context, name string, network netip.Prefix, count int, engines ...Docker,
 ) (_ *Lab, err error) {
-	if os.Geteuid() != 0 {
-		return nil, errNotRoot
+	if err := checkMachine(runtime.GOOS, os.Geteuid()); err != nil {
+		return nil, err
 	}
 	for _, needed := range []struct{ command, debianPackage string }{
 		{"ip", "iproute2"}, {"iptables", "iptables"}, {"nsenter", "util-linux"}, {"dockerd", "docker.io"},

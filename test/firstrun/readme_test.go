@@ -9,13 +9,13 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"warren/lab/hosts"
+	"warren/test/livestack"
 	"warren/topology"
 )
 
@@ -176,14 +176,14 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 	info, err := connect(t, lab.Hosts[2]).Info(t.Context())
 	require.NoError(t, err)
 	volumes := filepath.Join(info.DockerRootDir, "volumes")
-	require.NoError(t, syscall.Mount("small", volumes, "tmpfs", 0, "size=100m"))
+	require.NoError(t, livestack.MountDisk(volumes, "100m"))
 	output := u.mustFail("warren up")
 	assert.Regexp(t, `host h2 cannot be reached at \S+ from host h1, port 25672`, output)
 	assert.Regexp(t, `host h3: \S+ has 0.1 GiB of free disk space`, output)
 	assert.NotContains(t, output, confirmationPrompt)
 	assertEmpty(t, lab)
 	setFirewall("-D")
-	require.NoError(t, syscall.Unmount(volumes, 0))
+	require.NoError(t, livestack.Unmount(volumes))
 
 	output = u.runCodeBlock(deploy)
 	assert.Contains(t, output, "Nothing is wrong")

@@ -732,11 +732,11 @@ func TestBackupsMoveToOtherHosts(t *testing.T) {
 	require.NoError(t, err)
 	disk := filepath.Join(info.DockerRootDir, "volumes", s.c.Nodes()[1].Container+topology.VolumeSuffix)
 	// The smaller disk fills up while the archive is unpacked, and the larger disk while the node boots.
-	for _, size := range []string{"size=64k", "size=16m"} {
+	for _, size := range []string{"64k", "16m"} {
 		require.NoError(t, os.MkdirAll(disk, 0o700))
-		require.NoError(t, syscall.Mount("", disk, "tmpfs", 0, size))
+		require.NoError(t, livestack.MountDisk(disk, size))
 		output, err := s.try(s.archiveCommand("restore", "all", flags[6:]...)...)
-		require.NoError(t, syscall.Unmount(disk, syscall.MNT_DETACH))
+		require.NoError(t, livestack.Unmount(disk))
 		assert.Error(t, err)
 		assert.Contains(t, output, "no space left")
 		t.Log(output)

@@ -15,7 +15,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -177,10 +176,10 @@ func newDisk(t *testing.T) disk {
 	d := disk{filepath.Join(parent, "mnt"), filepath.Join(parent, "device")}
 	require.NoError(t, os.Mkdir(d.path, 0o755))
 	require.NoError(t, os.Mkdir(d.backing, 0o755))
-	require.NoError(t, syscall.Mount("tmpfs", d.backing, "tmpfs", 0, "size=8g"))
+	require.NoError(t, livestack.MountDisk(d.backing, "8g"))
 	livestack.CleanUp(t, func() {
-		_ = syscall.Unmount(d.path, syscall.MNT_DETACH) // The test may have unmounted it.
-		assert.NoError(t, syscall.Unmount(d.backing, syscall.MNT_DETACH))
+		_ = livestack.Unmount(d.path) // The test may have unmounted it.
+		assert.NoError(t, livestack.Unmount(d.backing))
 	})
 	d.mount(t)
 	return d
@@ -188,12 +187,12 @@ func newDisk(t *testing.T) disk {
 
 func (d disk) mount(t *testing.T) {
 	t.Helper()
-	require.NoError(t, syscall.Mount(d.backing, d.path, "", syscall.MS_BIND, ""))
+	require.NoError(t, livestack.BindMount(d.backing, d.path))
 }
 
 func (d disk) unmount(t *testing.T) {
 	t.Helper()
-	require.NoError(t, syscall.Unmount(d.path, syscall.MNT_DETACH))
+	require.NoError(t, livestack.Unmount(d.path))
 }
 
 // glob returns the paths below the disk's mount point that match a pattern.

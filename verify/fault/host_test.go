@@ -70,7 +70,7 @@ shift 3
 case $1 in
 -S) cat "$rules" ;;
 -I) echo "-A ${*:2}" >>"$rules" ;;
--D) sed -i "\|^-A ${*:2}\$|d" "$rules" ;;
+-D) sed -i.old "\|^-A ${*:2}\$|d" "$rules" ;;
 esac`
 
 // This test uses a fake iptables, so it does not change the kernel's tables.

@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"runtime"
 	"testing"
 	"time"
 
@@ -182,6 +183,9 @@ func TestRestartsAreCounted(t *testing.T) {
 }
 
 func TestMemoryOfThisProcess(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("on other systems, a soak test reports its own memory as not checked")
+	}
 	bytes, err := residentMemory()
 	require.NoError(t, err)
 	assert.Greater(t, bytes, uint64(1<<20))

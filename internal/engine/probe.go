@@ -17,6 +17,7 @@ import (
 
 	"warren/internal/parallel"
 	"warren/internal/rabbitmq/erlang"
+	"warren/topology"
 )
 
 // Probe runs a command in a temporary container that has the given files and no network. It is used to find
@@ -92,6 +93,28 @@ func (c *Client) HasAddress(ctx context.Context, image, address string) (bool, e
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// CheckHostNetwork returns an error unless a container with `--network host` joins the network that has the
+// given IP address. Call it before such a container changes that network. [Client.HasAddress] does not prove
+// this, because ports are published in dockerd's network namespace, but the container may join containerd's.
+// The engine must have [topology.NetworkToolsImage].
+func (c *Client) CheckHostNetwork(ctx context.Context, address string) error {
+	command := []string{"ip", "-oneline", "address", "show", "to", address}
+	result, err := c.Run(ctx,
+		&container.Config{Image: topology.NetworkToolsImage, Entrypoint: command},
+		&container.HostConfig{NetworkMode: network.NetworkHost, CapDrop: []string{"ALL"}})
+	switch {
+	case err != nil:
+		return fmt.Errorf("listing the host's addresses: %w", err)
+	case result.ExitCode != 0:
+		return fmt.Errorf("listing the host's addresses: exit status %d: %s", result.ExitCode, result.Output())
+	case strings.TrimSpace(result.Stdout) == "":
+		return fmt.Errorf("refusing to change the network of another machine: a container with `--network host` "+
+			"does not have the address %s. Check the host's engine and address. If the host is simulated, restart "+
+			"it with `warren-lab hosts off` and `warren-lab hosts on`", address)
+	}
+	return nil
 }
 
 // portTestTimeout limits the whole of [UnreachablePorts]. If a firewall silently drops connections,

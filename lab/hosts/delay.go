@@ -36,6 +36,9 @@ func (l *Lab) delayHost(ctx context.Context, h Host, roundTrip time.Duration) er
 		return err
 	}
 	defer docker.Close()
+	if err := docker.CheckHostNetwork(ctx, h.Address.String()); err != nil {
+		return fmt.Errorf("host %s: %w", h.Name, err)
+	}
 	thisMachine := address(l.Network, bridgeLastByte)
 	config := &container.Config{
 		Image:      topology.NetworkToolsImage,

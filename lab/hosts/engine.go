@@ -33,6 +33,9 @@ const (
 var inheritedSettings = []string{"mtu", "registry-mirrors", "insecure-registries"}
 
 func (h Host) startEngine(ctx context.Context) error {
+	if err := h.startContainerd(ctx); err != nil {
+		return err
+	}
 	configPath := filepath.Join(h.stateDir(), "daemon.json")
 	if err := h.writeDaemonConfig(configPath); err != nil {
 		return err
@@ -45,7 +48,7 @@ func (h Host) startEngine(ctx context.Context) error {
 	return h.startDaemon(ctx, docker.Ping, "dockerd", "--config-file", configPath,
 		"--exec-root", filepath.Join(h.runDir(), "exec"), "--pidfile", filepath.Join(h.runDir(), "docker.pid"),
 		"--containerd-namespace", h.namespace(), "--containerd-plugins-namespace", h.namespace()+"-plugins",
-		"--host", h.Engine)
+		"--containerd", h.containerdSocket(), "--host", h.Engine)
 }
 
 // writeDaemonConfig writes the engine's daemon.json to path. It contains the inherited settings and the

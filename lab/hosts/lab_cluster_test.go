@@ -57,7 +57,7 @@ func labResources(t *testing.T, name string) []string {
 	all, err := allProcesses()
 	require.NoError(t, err)
 	for _, p := range all {
-		for _, host := range []string{"h1", "h2"} {
+		for _, host := range []string{"h1", "h2", "h3"} {
 			if (Host{Name: host, lab: name}).owns(p) {
 				resources = append(resources, strings.Join(p.args, " "))
 			}

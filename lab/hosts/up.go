@@ -41,6 +41,7 @@ func Up(
 	}
 	for _, needed := range []struct{ command, debianPackage string }{
 		{"ip", "iproute2"}, {"iptables", "iptables"}, {"nsenter", "util-linux"}, {"dockerd", "docker.io"},
+		{"containerd", "containerd"},
 	} {
 		if _, err := exec.LookPath(needed.command); err != nil {
 			return nil,

@@ -710,7 +710,7 @@ var hostFaults = []Fault{
 		Hold:     isolationHold,
 		Expect:   expectOnHosts(15*time.Second, 30*time.Second),
 		Alerts:   hostDown,
-		Requires: needsOutsideMachine,
+		Requires: needsHosts,
 		Inject:   isolateHost,
 		Check:    checkRoutedAround,
 	},

@@ -14,12 +14,16 @@ import (
 // Network faults can be injected on any host, from a container on that host. Power failures and engine
 // restarts work only on simulated hosts. See host_power.go.
 
-// needsHosts returns an error unless the stack has several hosts, each with the network tools image. Like
-// the other needs functions in this file, it is used as the Requires field of a Fault.
+// needsHosts returns an error unless the stack has several hosts, each with the network tools image, and this
+// machine is not one of them. Like the other needs functions in this file, it is used as the Requires field
+// of a Fault.
 func needsHosts(c *cluster.Cluster) error {
 	hosts := c.Outputs().Hosts
 	if len(hosts) < 2 {
 		return errors.New("needs several hosts, but the stack runs on a single Docker engine")
+	}
+	if err := checkOutsideMachine(hosts); err != nil {
+		return err
 	}
 	return parallel.Each(hosts, func(h topology.Host) error {
 		ctx, cancel := context.WithTimeout(context.Background(), effectTimeout)
@@ -33,9 +37,9 @@ func needsHosts(c *cluster.Cluster) error {
 }
 
 // needsZones is the Requires function of faults that isolate a zone. They partition hosts, so they have the
-// requirements of needsOutsideMachine, and also need hosts in at least two zones.
+// requirements of needsHosts, and also need hosts in at least two zones.
 func needsZones(c *cluster.Cluster) error {
-	if err := needsOutsideMachine(c); err != nil {
+	if err := needsHosts(c); err != nil {
 		return err
 	}
 	hosts := c.Outputs().Hosts

@@ -98,6 +98,14 @@ func TestHostNetworkFaults(t *testing.T) {
 	ctx, cancel = context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
 	require.Error(t, awaitLink(ctx, c, hosts[0], hosts[1], time.Second), "the link has no added latency")
+
+	t.Log("a fault is refused if a host's containers join the network of another machine")
+	outputs := c.Outputs()
+	outputs.Hosts[0].Engine = hosts[1].Engine
+	misdirected, err := cluster.Open(outputs)
+	require.NoError(t, err)
+	defer misdirected.Close()
+	assertNetworkFaultsFail(t, misdirected, "host h1: refusing to change the network of another machine")
 }
 
 // startFakeNodes starts a stand-in for each node on its host. The stand-in is an HAProxy container that has

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -18,36 +17,38 @@ import (
 // hostQueueNumber is the netfilter queue that delays packets on a host.
 const hostQueueNumber = 4242
 
-// needsOutsideMachine is the Fault.Requires function of faults that partition hosts. It requires a stack
-// with several hosts, and a machine from which Warren can still reach all of them during the partition.
-func needsOutsideMachine(c *cluster.Cluster) error {
+// checkOutsideMachine returns an error if this machine is one of the hosts. A fault would then change this
+// machine's own network, and a partition could cut it off from a host that it has to heal.
+func checkOutsideMachine(hosts []topology.Host) error {
 	localAddresses, err := net.InterfaceAddrs()
 	if err != nil {
 		return fmt.Errorf("listing this machine's addresses: %w", err)
 	}
-	if err := checkOutsideMachine(localAddresses, c.Outputs().Hosts); err != nil {
-		return err
-	}
-	return needsHosts(c)
-}
-
-// checkOutsideMachine returns an error if this machine, whose addresses are given, is one of the hosts and
-// reaches any engine over the network. A partition could then cut this machine off from a host that it has
-// to heal.
-func checkOutsideMachine(localAddresses []net.Addr, hosts []topology.Host) error {
-	overNetwork := slices.ContainsFunc(hosts, func(h topology.Host) bool {
-		return !strings.HasPrefix(h.Engine, "unix://")
-	})
 	for _, h := range hosts {
 		for _, address := range localAddresses {
 			network, ok := address.(*net.IPNet)
-			if ok && overNetwork && network.IP.Equal(net.ParseIP(h.Address)) {
-				return fmt.Errorf("must be run from a machine outside the stack: this machine is host %s, and could "+
-					"not heal the hosts that are partitioned from it", h.Name)
+			if ok && network.IP.Equal(net.ParseIP(h.Address)) {
+				return fmt.Errorf("must be run from a machine outside the stack: this machine is host %s, so the "+
+					"fault would disrupt its own network", h.Name)
 			}
 		}
 	}
 	return nil
+}
+
+// checkHostNetworks proves that a fault's packet filters will be added on the stack's hosts, and not on this
+// machine or any other.
+func checkHostNetworks(ctx context.Context, c *cluster.Cluster) error {
+	hosts := c.Outputs().Hosts
+	if err := checkOutsideMachine(hosts); err != nil {
+		return err
+	}
+	return parallel.Each(hosts, func(h topology.Host) error {
+		if err := c.DockerOn(h.Name).CheckHostNetwork(ctx, h.Address); err != nil {
+			return fmt.Errorf("host %s: %w", h.Name, err)
+		}
+		return nil
+	})
 }
 
 // isolateHost partitions the leader's host from all other hosts.
@@ -98,6 +99,9 @@ func isolateHosts(
 	if len(isolated) == 0 || len(others) == 0 {
 		return nil, errors.New("cannot partition the hosts: all of them are on the same side")
 	}
+	if err := checkHostNetworks(ctx, c); err != nil {
+		return nil, err
+	}
 	return Inject(ctx, c, description, func(ctx context.Context) error {
 		err := parallel.Each(isolated, func(h topology.Host) error {
 			args := append([]string{hostRuleComment}, hostAddresses(others)...)
@@ -121,6 +125,9 @@ func isolateHosts(
 // delayHosts returns an Injector that delays every packet between hosts.
 func delayHosts(delay time.Duration) Injector {
 	return func(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
+		if err := checkHostNetworks(ctx, c); err != nil {
+			return nil, err
+		}
 		hosts := c.Outputs().Hosts
 		description := fmt.Sprintf("increased the round-trip time between all hosts to %s", 2*delay)
 		return Inject(ctx, c, description, func(ctx context.Context) error {

@@ -1,17 +1,18 @@
 package fault
 
 import (
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/operate/cluster"
 	"warren/test/enginetest"
 	"warren/topology"
 )
@@ -49,16 +50,25 @@ func TestLeftoversOnHostsAreFound(t *testing.T) {
 	assert.Contains(t, engine.Requests(), "DELETE /containers/0123456789abcdef")
 }
 
-// If Warren runs on one of the stack's hosts and reaches another host's engine over SSH, a partition
-// between the two would prevent Warren from healing that host. Engines that are reached through Unix
-// sockets, like those of simulated hosts, are not affected by the partition.
-func TestPartitionMustNotPreventHealing(t *testing.T) {
-	hosts := enginetest.Hosts(unreachableEngine)
-	firstHostAddresses := []net.Addr{&net.IPNet{IP: net.ParseIP(hosts[0].Address), Mask: net.CIDRMask(24, 32)}}
-	require.NoError(t, checkOutsideMachine(firstHostAddresses, hosts))
-	hosts[1].Engine = "ssh://root@192.0.2.2"
-	require.ErrorContains(t, checkOutsideMachine(firstHostAddresses, hosts), "this machine is host h1")
-	require.NoError(t, checkOutsideMachine(nil, hosts))
+func TestNetworkFaultsRefuseAHostThatIsThisMachine(t *testing.T) {
+	outputs := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(unreachableEngine)}).Outputs()
+	outputs.Hosts[0].Address = "127.0.0.1"
+	c, err := cluster.Open(outputs)
+	require.NoError(t, err)
+	defer c.Close()
+
+	const refusal = "this machine is host h1"
+	assert.ErrorContains(t, needsHosts(c), refusal)
+	assertNetworkFaultsFail(t, c, refusal)
+}
+
+// assertNetworkFaultsFail checks that a delay and a partition of the hosts both fail with the given message.
+func assertNetworkFaultsFail(t *testing.T, c *cluster.Cluster, message string) {
+	t.Helper()
+	_, err := delayHosts(time.Millisecond)(t.Context(), c, Target{})
+	assert.ErrorContains(t, err, message)
+	_, err = isolateHosts(t.Context(), c, "cut h1 off", func(h topology.Host) bool { return h.Name == "h1" })
+	assert.ErrorContains(t, err, message)
 }
 
 // fakeHostIptables imitates `iptables -w -t TABLE ...`. It stores the rules of each table ($3) in a file

@@ -2,11 +2,12 @@
 # PATH, and the data is in /prometheus, which is owned by the user "nobody".
 ARG RELEASE
 FROM warren/debian:${RELEASE}
+ARG SERIES
 
 RUN printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d \
  && chmod 0755 /usr/sbin/policy-rc.d \
  && apt-get update -q \
- && apt-get install -q -y --no-install-recommends prometheus \
+ && apt-get install -q -y --no-install-recommends "prometheus${SERIES:+=$SERIES.*}" \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/*.bin /var/log/*.log /var/log/apt \
  && install -d -o 65534 -g 65534 /prometheus
 

@@ -50,7 +50,7 @@ func remoteHosts() Comparison {
 
 func measureRemoteHosts(ctx context.Context, b *Bench) error {
 	if os.Geteuid() != 0 {
-		return skipError("simulated hosts require root: run this benchmark with sudo")
+		return skipError("simulated hosts require Linux and root: run this benchmark with sudo")
 	}
 	b.removeScratch(ctx) // The stack on one engine uses the same name and ports.
 

@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/test/needs"
 )
 
 // withoutDownloads makes every download fail immediately, with curl's exit status for an unknown host.
@@ -73,10 +75,7 @@ func TestInstallUsesTheOfficialDownload(t *testing.T) {
 		archive := filepath.Join(release, "pulumi-v3.259.0-"+system+".tar.gz")
 		require.NoError(t, exec.Command("tar", "-czf", archive, "-C", release, "pulumi").Run())
 	}
-	curl, err := exec.LookPath("curl")
-	if err != nil {
-		t.Skip("needs curl")
-	}
+	curl := needs.Program(t, "curl")
 	// This fake curl serves only file:// URLs, so that only the local release directory can be reached.
 	p.fakeProgram("curl", `[[ $* == *file://* ]] && exec `+curl+` "$@"; exit 6`)
 	p.withGo(fakeBuild)

@@ -12,13 +12,12 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/needs"
 	"warren/topology"
 )
 
 func TestScriptsPassShellcheck(t *testing.T) {
-	if _, err := exec.LookPath("shellcheck"); err != nil {
-		t.Skip("shellcheck is not installed")
-	}
+	needs.Program(t, "shellcheck")
 	for name, script := range map[string]string{
 		"serve-haproxy": ServerScript, "offer-haproxy": ConfigScript,
 	} {

@@ -3,7 +3,6 @@ package engine
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
@@ -13,15 +12,14 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/needs"
 	"warren/topology"
 )
 
 // socketFor calls controlSocket with the real ssh command, but without its configuration files.
 func socketFor(t *testing.T, parent, engine string, options ...string) string {
 	t.Helper()
-	if _, err := exec.LookPath("ssh"); err != nil {
-		t.Skip("ssh is not installed")
-	}
+	needs.Program(t, "ssh")
 	destination, err := ssh.ParseURL(engine)
 	require.NoError(t, err)
 	return controlSocket(parent, destination, append(options, "-F", "none"))

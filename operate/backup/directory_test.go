@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/plan"
+	"warren/test/needs"
 )
 
 // newDirectory returns an empty backup directory, and makes it the working directory.
@@ -203,9 +204,7 @@ func TestOnlyTheUsersOwnPipesAreUsed(t *testing.T) {
 	require.NoError(t, WriteFile("pipe", writeText))
 	require.NoError(t, WriteFile(fmt.Sprintf("/dev/fd/%d", pipe.Fd()), writeText))
 
-	if os.Geteuid() != 0 {
-		t.Skip("only root can give the pipe to another user")
-	}
+	needs.Root(t)
 	require.NoError(t, os.Chown("pipe", 1, 1))
 	require.ErrorContains(t, WriteFile("pipe", writeText), "special file")
 	_, err = OpenFile("pipe")

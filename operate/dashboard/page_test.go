@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/prometheus"
+	"warren/test/needs"
 	"warren/topology/monitoring"
 )
 
@@ -123,16 +124,6 @@ func withPicture(p Picture) Server {
 	return s
 }
 
-// findChromium returns the path of Chromium, or skips the test if it is not installed.
-func findChromium(t *testing.T) string {
-	t.Helper()
-	chromium, err := exec.LookPath("chromium")
-	if err != nil {
-		t.Skip("there is no chromium on PATH")
-	}
-	return chromium
-}
-
 // browse loads the page in headless Chromium and returns the browser's output. fragment is appended to the
 // URL, and selects a dashboard if it is not empty. The page's scripts get 4 s of virtual time to run.
 func browse(t *testing.T, s Server, fragment string, flags ...string) string {
@@ -147,7 +138,7 @@ func browse(t *testing.T, s Server, fragment string, flags ...string) string {
 // the test ends.
 func chromiumCommand(t *testing.T, handler http.Handler, fragment string, flags ...string) *exec.Cmd {
 	t.Helper()
-	program := findChromium(t)
+	program := needs.Program(t, "chromium")
 	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/needs"
 	"warren/topology"
 )
 
@@ -48,10 +49,7 @@ var scripts = map[string]string{
 
 func shellcheck(t *testing.T, script string) (string, error) {
 	t.Helper()
-	path, err := exec.LookPath("shellcheck")
-	if err != nil {
-		t.Skip("shellcheck is not installed")
-	}
+	path := needs.Program(t, "shellcheck")
 	// SC2016 warns that variables are not expanded in single quotes. It is excluded because the scripts pass
 	// such text to an inner shell, which expands it.
 	cmd := exec.CommandContext(t.Context(), path, "--shell=bash", "--exclude=SC2016", "-")

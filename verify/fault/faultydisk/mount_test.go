@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/needs"
 	"warren/verify/fault/disk"
 )
 
@@ -30,12 +31,8 @@ type testDisk struct {
 // own directory is synced.
 func mountTestDisk(t *testing.T, durability disk.Durability) testDisk {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
-	if _, err := os.Stat("/dev/fuse"); err != nil {
-		t.Skip("mounting needs /dev/fuse:", err)
-	}
+	needs.Root(t)
+	needs.File(t, "/dev/fuse")
 	dir := t.TempDir()
 	d, err := disk.New(t.TempDir(), durability)
 	require.NoError(t, err)
@@ -54,9 +51,7 @@ func mountTestDisk(t *testing.T, durability disk.Durability) testDisk {
 // `docker exec` enters the namespaces of the container's main thread. If inNamespace moved that thread into
 // the host's mount namespace, later commands would run on the host.
 func TestMainThreadNeverEntersANamespace(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("entering a namespace needs root")
-	}
+	needs.Root(t)
 	// Repeat the call, because the scheduler decides which thread runs the function. On the main thread, the
 	// thread ID equals the process ID.
 	for range 200 {

@@ -1,0 +1,2 @@
+queues:
+  - {name: journey, type: quorum}

@@ -2,7 +2,7 @@
 #
 #   make up      start a cluster from a fresh clone
 #   make down    delete the cluster and all its messages
-#   make test    run all required tests
+#   make test    run the unit tests, the linters and one journey on a real cluster
 #   make help    list all targets
 #
 # Add STACK=name to use a stack other than dev.
@@ -29,10 +29,13 @@ $(error STACK must be the name of one stack)
 endif
 # LOST=1, YES=1 and UPGRADE=1 correspond to flags of `warren up`. See its help for details.
 flag = $(if $(filter-out 0 false no off,$($1)),$2)
-# The images that `make test` and `make test-faults` need, respectively.
-TEST_IMAGES := rabbitmq:3.10 rabbitmq:4.0 rabbitmq:4.3 haproxy:3.2 nettools:2 prometheus:3.5 alertmanager:0.33 engine:newest
-ALL_IMAGES := $(TEST_IMAGES) disktools:3 clocktools:1 keepalived:2.3 celery:5.5
-SHELL := bash
+# The images that `make test`, `make test-integration` and `make test-faults` need, respectively.
+JOURNEY_IMAGES := rabbitmq:4.3 haproxy:3.2 nettools:2
+INTEGRATION_IMAGES := $(JOURNEY_IMAGES) rabbitmq:3.10 rabbitmq:4.0 prometheus:3.5 alertmanager:0.33 engine:newest
+ALL_IMAGES := $(INTEGRATION_IMAGES) disktools:3 clocktools:1 keepalived:2.3 celery:5.5
+STACK_FILE := Pulumi.$(notdir $(or $(STACK),dev)).yaml
+heading = @printf '\n== %s\n' '$1'
+SHELL := $(if $(SUDO_UID),tools/sudo-shell,bash)
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 # Many tests measure time, so the goals must not run in parallel even with -j.
@@ -40,15 +43,29 @@ SHELL := bash
 
 .PHONY: help
 help: ## show this list
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | column -t -s "$$(printf '\t')"
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-18s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo; echo "STACK=$(STACK) selects the stack (dev, staging, tutorial or one of your own)."
+
+# Whatever is missing for any of the goals is reported before the first goal starts.
+$(filter-out help prerequisites,$(GOALS)): prerequisites
+.PHONY: prerequisites
+prerequisites:
+	@STACK_FILE=$(STACK_FILE) tools/prerequisites $(MAKECMDGOALS)
+
+# The warren command also obtains these images, but takes minutes to compile. Without a registry, building the
+# images needs root, which the user should find out at once.
+.PHONY: stack-images
+stack-images:
+	@for image in $$(sed -n 's|^[^#]*: warren/\([^ ]*\).*|\1|p' $(STACK_FILE) 2>/dev/null); do \
+		docker image inspect "warren/$$image" >/dev/null 2>&1 || images/build "$$image"; \
+	done
 
 .PHONY: tools
 tools: ## find, download or build Pulumi and its plugins
 	@tools/install
 
 .PHONY: images
-images: bin/warren ## pull or build the container images for STACK, and copy them to all its hosts
+images: stack-images bin/warren ## pull or build the container images for STACK, and copy them to all its hosts
 	@bin/warren images --stack $(STACK)
 
 .PHONY: fault-tools
@@ -64,7 +81,7 @@ bin/warren-lab: ## build warren-lab, which runs the benchmarks and simulates hos
 	@go build -o $@ ./lab
 
 .PHONY: up
-up: tools bin/warren ## create or update the cluster and its queues
+up: stack-images tools bin/warren ## create or update the cluster and its queues
 	@bin/warren up --stack $(STACK) $(call flag,LOST,--lost) $(call flag,YES,--yes) $(call flag,UPGRADE,--upgrade)
 
 .PHONY: down
@@ -83,25 +100,27 @@ soak: bin/warren ## inject random faults for HOURS hours (default 1); SEED=n rep
 bench: fault-tools bin/warren-lab ## run the benchmarks; prints tables and writes report/
 	@bin/warren-lab bench --stack $(STACK) --report report
 
+# The linters include all checks of `go vet`, so `go test` does not have to repeat them.
 .PHONY: unit
 unit: ## run the unit tests, which do not need Docker
-	@go test ./...
-	@go -C clients test ./...
+	$(call heading,Unit tests)
+	@go test -vet=off ./...
+	@go -C clients test -vet=off ./...
 
 .PHONY: examples
 examples: ## vet and test the examples
+	$(call heading,Examples)
 	@for module in examples/*/go.mod; do \
 		go -C "$${module%/go.mod}" vet -tags cluster ./...; \
 		go -C "$${module%/go.mod}" test ./...; \
 	done
 
 .PHONY: lint
-lint: ## run gofmt, vet and golangci-lint
+lint: ## run gofmt, the project's own checks, and golangci-lint, which includes vet
+	$(call heading,Linters)
 	@tools/install lint
 	@files=$$(gofmt -l $$(git ls-files '*.go')); \
 		test -z "$$files" || { echo "These files are not formatted; run gofmt -w on them:" $$files >&2; exit 1; }
-	@go vet -tags cluster ./...
-	@go -C clients vet -tags cluster ./...
 	@go build -o .warren/tools/conventions ./tools/conventions
 	@go vet -tags cluster -vettool="$$PWD/.warren/tools/conventions" ./...
 	@go -C clients vet -tags cluster -vettool="$$PWD/.warren/tools/conventions" ./...
@@ -110,14 +129,32 @@ lint: ## run gofmt, vet and golangci-lint
 
 # With --keep-going, a step that fails does not hide the results of the later steps.
 .PHONY: test
-test: ## run all required checks: unit tests, linters and tests on real clusters
-	@$(MAKE) --no-print-directory --keep-going unit examples lint cluster-tests
+test: journey-images ## run the unit tests, the linters and one journey on a real cluster
+	@$(MAKE) --no-print-directory --keep-going --assume-old=journey-images unit examples lint journey
+
+.PHONY: journey
+journey: journey-images tools ## deploy, verify, restart, back up, restore and destroy a temporary cluster
+	$(call heading,Journey on a real cluster)
+	@tools/cluster-tests ./test/journey -run TestJourney -v -timeout 45m
+
+.PHONY: journey-images
+journey-images:
+	@images/build $(JOURNEY_IMAGES)
+
+.PHONY: test-integration
+test-integration: ## run the other required tests, which need root and some Debian packages
+	@$(MAKE) --no-print-directory --keep-going unit-strict cluster-tests
+
+# After `make unit`, Go's test cache limits this run to the packages that have skipped a test.
+.PHONY: unit-strict
+unit-strict: ## run the unit tests, and fail instead of skipping those that need root or another program
+	@WARREN_TEST_STRICT=1 $(MAKE) --no-print-directory unit
 
 .PHONY: cluster-tests
 cluster-tests: ## run the short tier of the tests on real clusters
+	$(call heading,Cluster tests)
+	@images/build $(INTEGRATION_IMAGES)
 	@tools/install
-	@tools/install yaml
-	@images/build $(TEST_IMAGES)
 	@tools/cluster-tests
 
 .PHONY: test-faults
@@ -142,9 +179,9 @@ alert-tests: test-images ## check that every fault fires its alerts
 
 .PHONY: test-images
 test-images: ## install the tools and images that the long tests need
+	@images/build $(ALL_IMAGES)
 	@tools/install
 	@tools/install yaml
-	@images/build $(ALL_IMAGES)
 
 .PHONY: release
 release: ## build archives, checksums and Debian packages into dist/; publishes nothing

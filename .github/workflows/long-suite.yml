@@ -16,10 +16,9 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
-      # test/migrate/doc.go lists the Python clients.
-      - run: sudo apt-get install -qy debootstrap openssh-server python3-celery python3-paho-mqtt python3-pika python3-qpid-proton python3-stomp
+      - run: sudo .ci/install long-suite
       # The tests that simulate hosts or mount disks need root, and a skipped test does not count as passed.
-      - run: sudo --preserve-env env "PATH=$PATH" make long-suite RERUN=1 SHARD=${{ matrix.shard }}/8
+      - run: sudo -H env "PATH=$PATH" make long-suite RERUN=1 SHARD=${{ matrix.shard }}/8
       - if: always()
         uses: actions/upload-artifact@v4
         with:

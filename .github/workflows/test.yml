@@ -16,8 +16,16 @@ jobs:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
       # images/build pulls the official images when a registry is reachable.
+      - run: make test
+  test-integration:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+      - uses: ./.github/actions/setup
+      - run: sudo .ci/install test-integration
       # The tests that simulate hosts need root, and a skipped test does not count as passed.
-      - run: sudo --preserve-env env "PATH=$PATH" make test
+      - run: sudo -H env "PATH=$PATH" make test-integration
   govulncheck:
     runs-on: ubuntu-latest
     steps:

@@ -19,7 +19,7 @@ import (
 type tier string
 
 const (
-	// tierShort tests run in `make test` and in the long suite. This is the default tier.
+	// tierShort tests run in `make test-integration` and in the long suite. This is the default tier.
 	tierShort tier = "short"
 	// tierLong tests run only in the long suite.
 	tierLong tier = "long"

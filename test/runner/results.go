@@ -157,8 +157,8 @@ const summaryHeader = `# Test results
 
 This page shows the most recent result of each test that runs on a real cluster. ` + "`make test-faults`" + `
 updates it; see [The long suite](../CONTRIBUTING.md#the-long-suite). A result is marked as outdated if the
-product or the test has changed since the test ran. The tests in the short tier also run in ` + "`make test`" + `,
-which does not record its results here.
+product or the test has changed since the test ran. The tests in the short tier also run in
+` + "`make test-integration`" + `, which does not record its results here.
 
 When this page was generated, **%d of %d tests had passed on the current code**. The durations add up to %s.
 

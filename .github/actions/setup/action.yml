@@ -1,12 +1,10 @@
 name: setup
-description: Install Go, Pulumi, its Docker plugin and the Debian packages that the tests need.
+description: Install Go, Pulumi and its Docker plugin.
 runs:
   using: composite
   steps:
     - uses: actions/setup-go@v6
       with: {go-version: "1.26", check-latest: true}
-    - run: sudo apt-get update -q && sudo apt-get install -qy docker-registry python3-pika shellcheck
-      shell: bash
     # Install the official Pulumi CLI and Docker plugin. Otherwise tools/install would build a substitute
     # plugin.
     - id: pinned

@@ -6,9 +6,12 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/test/needs"
 )
 
 func TestModulePathIsChanged(t *testing.T) {
+	needs.Program(t, "perl")
 	// In these files, @ stands for the module path, which is initially "burrow". Wherever "burrow" is spelled
 	// out, it is not the module path but, for example, a command or an image name, and tools/module must leave
 	// it unchanged.

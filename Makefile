@@ -104,15 +104,15 @@ bench: fault-tools bin/warren-lab ## run the benchmarks; prints tables and write
 .PHONY: unit
 unit: ## run the unit tests, which do not need Docker
 	$(call heading,Unit tests)
-	@go test -vet=off ./...
-	@go -C clients test -vet=off ./...
+	@go test -vet=off -short ./...
+	@go -C clients test -vet=off -short ./...
 
 .PHONY: examples
 examples: ## vet and test the examples
 	$(call heading,Examples)
 	@for module in examples/*/go.mod; do \
 		go -C "$${module%/go.mod}" vet -tags cluster ./...; \
-		go -C "$${module%/go.mod}" test ./...; \
+		go -C "$${module%/go.mod}" test -vet=off ./...; \
 	done
 
 .PHONY: lint
@@ -145,10 +145,11 @@ journey-images:
 test-integration: ## run the other required tests, which need root and some Debian packages
 	@$(MAKE) --no-print-directory --keep-going unit-strict cluster-tests
 
-# After `make unit`, Go's test cache limits this run to the packages that have skipped a test.
 .PHONY: unit-strict
-unit-strict: ## run the unit tests, and fail instead of skipping those that need root or another program
-	@WARREN_TEST_STRICT=1 $(MAKE) --no-print-directory unit
+unit-strict: ## run the unit tests in full, including those that need root or another program
+	$(call heading,All unit tests)
+	@WARREN_TEST_STRICT=1 go test -vet=off ./...
+	@go -C clients test -vet=off ./...
 
 .PHONY: cluster-tests
 cluster-tests: ## run the short tier of the tests on real clusters

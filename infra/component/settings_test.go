@@ -37,6 +37,9 @@ var seed = flag.Uint64("seed", 1, "selects the random combinations of settings")
 // schema and the engine that the command talks to, first alone and then in random combinations. A preview
 // must either be refused, or declare resources that keep the data.
 func TestNoChangeOfSettingsLosesData(t *testing.T) {
+	if testing.Short() {
+		t.Skip("this test previews hundreds of changes; `make test-integration` runs it")
+	}
 	const combinations = 40
 	random := rand.New(rand.NewPCG(*seed, 0))
 	// changed records for each setting whether it was given a valid new value.

@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// strictVariable is the environment variable that turns the skips into failures. Go's test cache records
-// which variables a package's tests have read, so setting it repeats the packages that skipped a test.
+// strictVariable is the environment variable that turns the skips into failures.
 const strictVariable = "WARREN_TEST_STRICT"
 
 // Program returns the path of a program on the PATH. The program must also be listed in tools/prerequisites.

@@ -5,7 +5,7 @@
 #   make test    run the unit tests, the linters and one journey on a real cluster
 #   make help    list all targets
 #
-# Add STACK=name to use a stack other than dev.
+# Add STACK=name to use another stack than the one that is selected in Pulumi, or dev if none is selected.
 
 # A typo must not affect the wrong stack. Variables are therefore accepted only on the command line, and
 # unknown targets and variables are rejected before anything runs.
@@ -23,10 +23,12 @@ ifneq ($(and $(INHERITED),$(filter up down verify soak bench test-faults long-su
 $(error $(INHERITED) is set in the environment. Unset it, or pass it on the make command line)
 endif
 
-STACK ?= dev
+ifneq ($(origin STACK),undefined)
 ifneq ($(words $(STACK)),1)
 $(error STACK must be the name of one stack)
 endif
+endif
+STACK_FLAG := $(if $(STACK),--stack $(STACK))
 # LOST=1, YES=1 and UPGRADE=1 correspond to flags of `warren up`. See its help for details.
 flag = $(if $(filter-out 0 false no off,$($1)),$2)
 # The images that `make test`, `make test-integration` and `make test-faults` need, respectively.
@@ -44,7 +46,7 @@ SHELL := $(if $(SUDO_UID),tools/sudo-shell,bash)
 .PHONY: help
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-18s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
-	@echo; echo "STACK=$(STACK) selects the stack (dev, staging, tutorial or one of your own)."
+	@echo; echo "STACK=name chooses the stack. The default is the stack that is selected in Pulumi, or else dev."
 
 # Whatever is missing for any of the goals is reported before the first goal starts.
 $(filter-out help prerequisites,$(GOALS)): prerequisites
@@ -66,11 +68,11 @@ tools: ## find, download or build Pulumi and its plugins
 
 .PHONY: images
 images: stack-images bin/warren ## pull or build the container images for STACK, and copy them to all its hosts
-	@bin/warren images --stack $(STACK)
+	@bin/warren images $(STACK_FLAG)
 
 .PHONY: fault-tools
 fault-tools: bin/warren ## build the images for injecting network, disk and clock faults
-	@bin/warren images --stack $(STACK) --fault-tools
+	@bin/warren images $(STACK_FLAG) --fault-tools
 
 .PHONY: bin/warren
 bin/warren: ## build the warren command
@@ -82,23 +84,23 @@ bin/warren-lab: ## build warren-lab, which runs the benchmarks and simulates hos
 
 .PHONY: up
 up: stack-images tools bin/warren ## create or update the cluster and its queues
-	@bin/warren up --stack $(STACK) $(call flag,LOST,--lost) $(call flag,YES,--yes) $(call flag,UPGRADE,--upgrade)
+	@bin/warren up $(STACK_FLAG) $(call flag,LOST,--lost) $(call flag,YES,--yes) $(call flag,UPGRADE,--upgrade)
 
 .PHONY: down
 down: tools bin/warren ## delete the cluster with all its messages
-	@bin/warren down --stack $(STACK) $(call flag,LOST,--lost)
+	@bin/warren down $(or $(STACK_FLAG),--yes) $(call flag,LOST,--lost)
 
 .PHONY: verify
 verify: bin/warren ## check that the running cluster survives a stopped, a killed and a partitioned node
-	@bin/warren verify --stack $(STACK) --report report
+	@bin/warren verify $(STACK_FLAG) --report report
 
 .PHONY: soak
 soak: bin/warren ## inject random faults for HOURS hours (default 1); SEED=n repeats a run
-	@bin/warren soak --stack $(STACK) --report report --for $(or $(HOURS),1)h $(if $(SEED),--seed $(SEED))
+	@bin/warren soak $(STACK_FLAG) --report report --for $(or $(HOURS),1)h $(if $(SEED),--seed $(SEED))
 
 .PHONY: bench
 bench: fault-tools bin/warren-lab ## run the benchmarks; prints tables and writes report/
-	@bin/warren-lab bench --stack $(STACK) --report report
+	@bin/warren-lab bench $(STACK_FLAG) --report report
 
 # The linters include all checks of `go vet`, so `go test` does not have to repeat them.
 .PHONY: unit
@@ -146,7 +148,7 @@ test-integration: ## run the other required tests, which need root and some Debi
 	@$(MAKE) --no-print-directory --keep-going unit-strict cluster-tests
 
 .PHONY: unit-strict
-unit-strict: ## run the unit tests in full, including those that need root or another program
+unit-strict: tools ## run the unit tests in full, including those that need root or another program
 	$(call heading,All unit tests)
 	@WARREN_TEST_STRICT=1 go test -vet=off ./...
 	@go -C clients test -vet=off ./...

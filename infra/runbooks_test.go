@@ -335,7 +335,7 @@ func importState(r *operator) {
 	r.t.Log("without the state, the cluster can still be inspected, but not changed or deleted")
 	r.run("warren status --outputs prod-outputs.json")
 	r.requireRefused(upCommand, "another state")
-	r.run("warren down")
+	r.requireRefused("warren down", "another state")
 	require.Equal(r.t, before, r.NodeIDs())
 
 	r.runDocumented("warren init prod", "warren pulumi stack import --stack prod --file prod-state.json")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 
 	"warren/internal/interrupt"
 	"warren/internal/progress"
+	"warren/internal/project"
 	"warren/lab/bench"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -50,7 +52,7 @@ func newBench() *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVarP(&f.stack, "stack", "s", "dev", "name of the running stack")
+	flags.StringVarP(&f.stack, "stack", "s", "", "name of the running stack (default: the selected stack)")
 	flags.StringVar(&f.outputsFile, "outputs", "", "read the stack outputs from `FILE` (- for standard input)")
 	flags.StringSliceVar(&f.comparisons, "only", nil, "run only the comparisons or groups with these `NAMES`")
 	flags.StringArrayVar(&f.sides, "side", nil, "measure only the side `NAME` of each comparison (repeatable)")
@@ -147,7 +149,11 @@ func (f *benchFlags) printResults(stdout io.Writer, run bench.Run) error {
 func (f *benchFlags) readOutputs(ctx context.Context) (topology.Outputs, error) {
 	switch f.outputsFile {
 	case "":
-		return cluster.StackOutputs(ctx, ".", f.stack, "")
+		root, err := project.Find(".")
+		if err != nil {
+			return topology.Outputs{}, err
+		}
+		return cluster.StackOutputs(ctx, root, cmp.Or(f.stack, project.DefaultStack(ctx, root)), "")
 	case "-":
 		return cluster.DecodeOutputs(os.Stdin)
 	}

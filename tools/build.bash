@@ -20,10 +20,6 @@ fresh_work() {
 	mkdir -p "$work"
 }
 
-answers() {
-	command -v curl >/dev/null && curl --silent --head --connect-timeout 3 --max-time 10 --output /dev/null "$1"
-}
-
 # checksum prints the pinned SHA-256 for a file name, and fails if there is none.
 checksum() {
 	awk -v name="$1" '$2 == name { print $1; found = 1 } END { exit !found }' "$project/internal/project/pulumi.sha256"

@@ -2,6 +2,8 @@ package tools_test
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/needs"
+	"warren/test/pulumienv"
 )
 
 // withoutDownloads makes every download fail immediately, with curl's exit status for an unknown host.
@@ -42,8 +45,6 @@ func TestInstallUsesARecentInstalledPulumi(t *testing.T) {
 	// 3.250.0 is the oldest Pulumi version that tools/install accepts.
 	p.fakeProgram("pulumi", "[ $1 != version ] || echo v3.250.0")
 	p.fakeProgram("pulumi-language-go", "")
-	p.write("home/plugins/resource-docker-v4.10.0/pulumi-resource-docker", "")
-	p.env = []string{"PULUMI_HOME=" + p.file("home")}
 	output, err := p.install()
 	require.NoError(t, err, output)
 	assert.NoFileExists(t, p.file(".warren/tools/pulumi"))
@@ -95,6 +96,60 @@ func TestInstallUsesTheOfficialDownload(t *testing.T) {
 	assert.Contains(t, p.read(".warren/tools/pulumi"), "v3.259.0")
 	assert.FileExists(t, p.file(".warren/tools/pulumi-language-go"))
 	assert.NotContains(t, p.calls(), "cmd/pulumi", "a downloaded tool must not be built")
+}
+
+// withPluginServer makes tools/install find the real Pulumi, which downloads plugins from handler. Pulumi's
+// home is the project's directory "home".
+func (p *project) withPluginServer(handler http.HandlerFunc) {
+	server := httptest.NewServer(handler)
+	p.t.Cleanup(server.Close)
+	p.fakeProgram("pulumi", `exec '`+pulumienv.CLI(p.t)+`' "$@"`)
+	p.fakeProgram("pulumi-language-go", "")
+	p.withGo(fakeBuild)
+	p.env = []string{
+		"PULUMI_HOME=" + p.file("home"), "PULUMI_PLUGIN_DOWNLOAD_URL_OVERRIDES=^.*$=" + server.URL,
+		"PULUMI_SKIP_UPDATE_CHECK=true",
+	}
+}
+
+const (
+	officialPlugin   = "home/plugins/resource-docker-v4.10.0/pulumi-resource-docker"
+	substitutePlugin = ".warren/tools/pulumi-resource-docker"
+)
+
+func TestInstallLetsPulumiDownloadThePlugin(t *testing.T) {
+	p := newProject(t)
+	p.write("release/pulumi-resource-docker", "official")
+	output, err := runShell(t, p.file("release"), "tar -czf plugin.tar.gz pulumi-resource-docker")
+	require.NoError(t, err, output)
+	p.withPluginServer(func(w http.ResponseWriter, r *http.Request) {
+		http.ServeFile(w, r, p.file("release/plugin.tar.gz"))
+	})
+	output, err = p.install()
+	require.NoError(t, err, output)
+	assert.Equal(t, "official", p.read(officialPlugin))
+
+	// A plugin that has been downloaded is also used without a connection.
+	p.withPluginServer(http.NotFound)
+	output, err = p.install()
+	require.NoError(t, err, output)
+	assert.NoFileExists(t, p.file(substitutePlugin))
+	assert.NotContains(t, p.calls(), "go build")
+}
+
+func TestInstallAnnouncesTheSubstituteAndKeepsItInTheProject(t *testing.T) {
+	p := newProject(t)
+	p.withPluginServer(http.NotFound)
+	output, err := p.install()
+	require.NoError(t, err, output)
+	assert.Regexp(t, "cannot download its Docker plugin.*404", output)
+	assert.FileExists(t, p.file(substitutePlugin))
+	assert.NoFileExists(t, p.file(officialPlugin))
+
+	output, err = p.install()
+	require.NoError(t, err, output)
+	assert.Contains(t, output, "Using a substitute")
+	assert.NotContains(t, output, "building")
 }
 
 func TestInstallBuildsOnce(t *testing.T) {

@@ -64,3 +64,10 @@ func TestGitIgnoresFilesWithSecrets(t *testing.T) {
 	require.NoError(t, err, output)
 	assert.Equal(t, files, strings.Fields(output))
 }
+
+func TestMakeFollowsTheSelectedStack(t *testing.T) {
+	output, err := runShell(t, "..", "make -n images up verify soak bench down")
+	require.NoError(t, err, output)
+	assert.NotContains(t, output, "--stack")
+	assert.Contains(t, output, "warren down --yes")
+}

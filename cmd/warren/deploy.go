@@ -102,13 +102,16 @@ func addDeploymentFlags(cmd *cobra.Command, flags *deploy.Options) {
 
 func newDown(opts *options) *cobra.Command {
 	var flags deploy.Options
+	var yes bool
 	cmd := opts.stackCommand(&flags, &cobra.Command{
 		Use:   "down [flags] [-- PULUMI_FLAG...]",
 		Short: "Delete the cluster and all its messages",
 		Long: `Delete the cluster, all its messages and the stack's Pulumi state. Pulumi.<stack>.yaml is kept.
 
 Stacks are protected from deletion unless warren:protect is set to false. If the project has several
-stacks, name the stack with --stack, or confirm the selected stack at the prompt.
+stacks, name the stack with --stack, or confirm the selected stack at the prompt or with --yes.
+
+The command fails if the cluster exists but is not recorded in the current Pulumi backend.
 
 Arguments after "--" are passed to Pulumi.`,
 		Example: `  # Delete the stack "dev"
@@ -117,7 +120,7 @@ Arguments after "--" are passed to Pulumi.`,
   # Remove the state of a stack whose containers and volumes no longer exist
   warren down --stack staging --lost`,
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
-		if err := opts.confirmStackToDelete(cmd); err != nil {
+		if err := opts.confirmStackToDelete(cmd, yes); err != nil {
 			return err
 		}
 		err := s.Down(cmd.Context())
@@ -132,6 +135,8 @@ Arguments after "--" are passed to Pulumi.`,
 	})
 	cmd.Flags().BoolVar(&flags.Lost, "lost", false,
 		"confirm that all of the stack's containers and volumes are lost, and remove its state")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false,
+		"delete the selected stack without asking, unless it is protected")
 	return cmd
 }
 
@@ -176,6 +181,7 @@ func (o *options) stackCommand(
 		if err != nil {
 			return err
 		}
+		o.announceStack(cmd)
 		cancelInterruptNotice := context.AfterFunc(cmd.Context(), func() {
 			cmd.PrintErrln("\nInterrupted. Ctrl-C and SIGTERM stop Pulumi, but a SIGINT sent only to warren does not.")
 		})
@@ -183,6 +189,15 @@ func (o *options) stackCommand(
 		return run(cmd, s)
 	}
 	return cmd
+}
+
+// announceStack says which stack and backend a command acts on, because both can come from Pulumi's
+// settings instead of the command line.
+func (o *options) announceStack(cmd *cobra.Command) {
+	if root, err := project.Find("."); err == nil && o.outputsFile == "" {
+		backend := project.Backend(cmd.Context(), root)
+		cmd.PrintErrf("Using stack %s in %s.\n", o.stack, project.DescribeBackend(backend))
+	}
 }
 
 // checkStackSelection rejects the ways of selecting a stack that Warren does not support. Otherwise a
@@ -207,13 +222,15 @@ func (o *options) checkStackSelection(cmd *cobra.Command, args []string) error {
 // confirmStackToDelete returns an error unless it is certain which stack `warren down` is meant to delete. A
 // default is not enough if the project has other stacks, because the selection may have been made long
 // ago, or in another terminal.
-func (o *options) confirmStackToDelete(cmd *cobra.Command) error {
+func (o *options) confirmStackToDelete(cmd *cobra.Command, yes bool) error {
 	root, err := project.Find(".")
 	if err != nil {
 		return err
 	}
-	others := slices.DeleteFunc(project.Stacks(root), func(name string) bool { return name == o.stack })
-	if cmd.Flags().Changed("stack") || len(others) == 0 {
+	others := slices.DeleteFunc(project.Stacks(root), func(name string) bool {
+		return name == project.ShortName(o.stack)
+	})
+	if yes || cmd.Flags().Changed("stack") || len(others) == 0 {
 		return nil
 	}
 	if !terminal.Is(cmd.InOrStdin()) {
@@ -265,7 +282,10 @@ func newEnv(*options) *cobra.Command {
 		Use:   "env",
 		Short: "Print the environment variables that Pulumi needs for this project",
 		Long: `Print shell commands that set up the environment for this project, so that you can run "pulumi"
-directly on its stacks.`,
+directly on its stacks.
+
+If neither the project nor a Pulumi login names a backend, the variables select the backend and the
+passphrase that "warren up" would use. They then override any later "pulumi login" in that shell.`,
 		Example: `  # Set up the current shell for Pulumi
   eval "$(warren env)"`,
 		Args: cobra.NoArgs,

@@ -9,6 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/test/pulumienv"
 )
 
 func TestMistakenStackSelectionIsRejected(t *testing.T) {
@@ -43,14 +45,16 @@ func TestMistakenStackSelectionIsRejected(t *testing.T) {
 }
 
 func TestDownDoesNotGuessBetweenStacks(t *testing.T) {
+	pulumienv.Isolate(t)
 	t.Chdir(t.TempDir())
 	confirmDown := func(args ...string) error {
 		cmd := &cobra.Command{}
 		cmd.SetIn(strings.NewReader("y\n"))
 		var opts options
 		cmd.Flags().StringVar(&opts.stack, "stack", defaultStack(), "")
+		yes := cmd.Flags().Bool("yes", false, "")
 		require.NoError(t, cmd.ParseFlags(args))
-		return opts.confirmStackToDelete(cmd)
+		return opts.confirmStackToDelete(cmd, *yes)
 	}
 	require.NoError(t, os.WriteFile("Pulumi.yaml", nil, 0o600))
 	require.NoError(t, os.WriteFile("Pulumi.dev.yaml", nil, 0o600))
@@ -61,4 +65,5 @@ func TestDownDoesNotGuessBetweenStacks(t *testing.T) {
 	t.Setenv("PULUMI_STACK", "staging")
 	assert.ErrorContains(t, confirmDown(), "`warren down --stack staging`")
 	assert.NoError(t, confirmDown("--stack", "dev"))
+	assert.NoError(t, confirmDown("--yes"))
 }

@@ -69,7 +69,7 @@ secrets or import a state before the first deployment.`,
 			}
 
 			// If the stack file already exists, keep it, and only create the stack in Pulumi below.
-			if slices.Contains(project.Stacks("."), stack) {
+			if slices.Contains(project.Stacks("."), project.ShortName(stack)) {
 				if anyFlagChanged(choiceFlags) {
 					return fmt.Errorf("%s already exists and was not changed: edit the file instead",
 						project.StackFile(stack))

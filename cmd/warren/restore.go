@@ -15,6 +15,7 @@ import (
 	"warren/infra/deploy"
 	"warren/internal/plan"
 	"warren/internal/progress"
+	"warren/internal/project"
 	"warren/internal/terminal"
 	"warren/operate/backup"
 	"warren/operate/cluster"
@@ -200,14 +201,18 @@ func openForRestore(cmd *cobra.Command, stack string, lost bool) (*deploy.Stack,
 
 // restoreStack writes the project files that are missing, and restores the whole stack from the archive.
 func (o *options) restoreStack(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
-	if cmd.Flags().Changed("stack") && o.stack != a.Stack {
-		return fmt.Errorf("the archive belongs to stack %s, and can only be restored under that name", a.Stack)
+	// An archive only has the short name, so the organization comes from --stack or from the selection.
+	if project.ShortName(o.stack) != a.Stack {
+		if cmd.Flags().Changed("stack") {
+			return fmt.Errorf("the archive belongs to stack %s, and can only be restored under that name", a.Stack)
+		}
+		o.stack = a.Stack
 	}
 	if err := unpackProject(cmd, a, flags); err != nil {
 		return err
 	}
 
-	stack, err := openForRestore(cmd, a.Stack, flags.lost)
+	stack, err := openForRestore(cmd, o.stack, flags.lost)
 	if err != nil {
 		return err
 	}
@@ -241,6 +246,7 @@ func restoreState(cmd *cobra.Command, a *backup.Archive, target *deploy.RestoreT
 
 func (o *options) restoreOptions(cmd *cobra.Command) backup.RestoreOptions {
 	return backup.RestoreOptions{
+		Stack:     o.stack,
 		Component: o.cluster,
 		Printer:   restorePrinter{cmd: cmd, opts: o},
 		Progress:  progress.To(cmd.ErrOrStderr()),

@@ -18,7 +18,7 @@ import (
 
 // options contains the global flags.
 type options struct {
-	// stack is the name of the Pulumi stack.
+	// stack is the name of the Pulumi stack. It may be qualified, as in "acme/warren/dev".
 	stack string
 	// cluster selects a cluster by name, if a custom Pulumi program deploys several in one stack.
 	cluster string

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -126,7 +127,9 @@ var inheritedVariables = []string{
 // timerEnvironment captures the user, project and environment of this process, for use in the units. It
 // also returns the names of the variables that the services need, but that contain secrets and so must not
 // be written to a unit.
-func timerEnvironment(stack string) (e timers.Environment, secretNames []string, err error) {
+func timerEnvironment(
+	ctx context.Context, stack string,
+) (e timers.Environment, secretNames []string, err error) {
 	e = timers.Environment{Stack: stack, Variables: map[string]string{}}
 	e.Project, err = project.Find(".")
 	if err != nil {
@@ -152,6 +155,10 @@ func timerEnvironment(stack string) (e timers.Environment, secretNames []string,
 
 	for _, name := range inheritedVariables {
 		value := os.Getenv(name)
+		if name == project.BackendVariable && project.Read(e.Project).Backend.URL == "" {
+			// The services must keep this backend if the user logs in to another one.
+			value = project.Backend(ctx, e.Project)
+		}
 		if project.WithoutCredentials(value) != value {
 			secretNames = append(secretNames, name)
 		} else if value != "" {
@@ -171,7 +178,7 @@ func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags time
 	if err != nil {
 		return err
 	}
-	environment, secretNames, err := timerEnvironment(o.stack)
+	environment, secretNames, err := timerEnvironment(cmd.Context(), o.stack)
 	if err != nil {
 		return err
 	}
@@ -231,7 +238,7 @@ func printInstallation(out io.Writer, e timers.Environment, selected []timers.Ti
 // removeTimers turns off the alerts about overdue tasks, and prints the commands that disable the timers.
 // It does not remove any units itself.
 func (o *options) removeTimers(cmd *cobra.Command, c *cluster.Cluster) error {
-	environment, _, err := timerEnvironment(o.stack)
+	environment, _, err := timerEnvironment(cmd.Context(), o.stack)
 	if err != nil {
 		return err
 	}

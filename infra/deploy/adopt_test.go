@@ -69,7 +69,6 @@ func TestAVolumeOnASecondHostIsNotAdopted(t *testing.T) {
 
 func TestDownKeepsAStateWithoutVolumes(t *testing.T) {
 	t.Setenv(topology.LostVariable, "")
-	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, ""))
 	p := newProject(t, refreshedState)
 	s, _ := p.open("dev")
 	require.ErrorContains(t, s.Down(t.Context()), "--lost", "this is the wrong engine")
@@ -121,8 +120,8 @@ const dataVolume = `{"Name": "warren-dev-rabbit1-data", "Labels": {"` + topology
 const keepImports = `[[ $* != "stack import "* ]] || cat >"$project/state.json"` + "\n"
 
 func TestTheVolumeOfAKilledReplacementIsAdopted(t *testing.T) {
-	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, dataVolume))
 	p := newProject(t, refreshedState)
+	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, dataVolume))
 	s, _ := p.open("dev")
 	st := p.state(s)
 	require.NoError(t, s.adoptMissing(t.Context(), st))
@@ -157,9 +156,9 @@ func TestAStateWithAnotherNetworkIsNotReportedAsRestored(t *testing.T) {
 }
 
 func TestARestoredStateIsProtectedIfTheSettingsSaySo(t *testing.T) {
-	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, dataVolume))
 	unprotected := strings.Replace(refreshedState, `"protect": true`, `"protect": false`, 1)
 	p := newProject(t, unprotected)
+	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, dataVolume))
 	p.fakePulumi(keepImports)
 	p.write("Pulumi.dev.yaml", "config: {}")
 	s, _ := p.open("dev")
@@ -190,7 +189,8 @@ esac`)
 func TestAStackOfAnotherProjectIsNotOpened(t *testing.T) {
 	p := newProject(t, emptyState)
 	for name, isOwn := range map[string]bool{
-		"dev": true, "organization/warren/dev": true, "organization/other/dev": false, "acme/dev": false,
+		"dev": true, "organization/warren/dev": true, "organization/other/dev": false, "acme/dev": true,
+		"acme/warren/dev": true, "a/warren/b/dev": false, "acme/": false, "acme/..": false,
 	} {
 		t.Setenv(project.StackVariable, name)
 		_, err := Open(t.Context(), p.dir, project.DefaultStack(t.Context(), p.dir), Options{})

@@ -43,7 +43,7 @@ func (s *Stack) Save(ctx context.Context) (files map[string][]byte, omissions []
 	names := slices.Concat([]string{"Pulumi.yaml", project.StackFile(s.name), ".gitignore"}, config.PluginFiles,
 		config.Monitoring.RuleFiles)
 	files[savedStateFile],
-		err = s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack", s.name)
+		err = s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack", s.reference)
 	if err != nil {
 		return nil, nil, fmt.Errorf("the state of stack %s cannot be read: %w", s.name, err)
 	}
@@ -101,7 +101,7 @@ func (s *Stack) decryptSecrets(ctx context.Context, file []byte) (map[string]str
 	}
 
 	var values map[string]struct{ Value, ObjectValue any }
-	text, err := s.pulumi(ctx, s.root, nil, "config", "--show-secrets", "--json", "--stack", s.name)
+	text, err := s.pulumi(ctx, s.root, nil, "config", "--show-secrets", "--json", "--stack", s.reference)
 	if err != nil {
 		return nil, err
 	}

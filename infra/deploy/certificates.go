@@ -21,7 +21,7 @@ func (s *Stack) Authority(ctx context.Context) (*certificate.Authority, error) {
 	if err := s.removeStaleLocks(ctx); err != nil {
 		return nil, err
 	}
-	text, err := s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack", s.name)
+	text, err := s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack", s.reference)
 	if err != nil {
 		return nil, fmt.Errorf("the state of stack %s cannot be read: %w", s.name, err)
 	}

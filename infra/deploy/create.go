@@ -73,7 +73,7 @@ func CheckDirectory(dir string) error {
 // project. It returns the names of the files that it created. If the choices are invalid, it writes nothing
 // and returns an error that lists all problems. It downloads Pulumi if necessary, and reports that to out.
 func Create(ctx context.Context, dir, stack string, choices Choices, out io.Writer) ([]string, error) {
-	if err := CheckDirectory(dir); err != nil {
+	if err := errors.Join(checkReference(stack), CheckDirectory(dir)); err != nil {
 		return nil, err
 	}
 	files, err := choices.render(ctx, dir, stack)
@@ -126,7 +126,7 @@ func (c Choices) render(ctx context.Context, dir, stack string) (map[string][]by
 	if err != nil {
 		return nil, err
 	}
-	cluster, err := stackconfig.New(stack, config)
+	cluster, err := stackconfig.New(project.ShortName(stack), config)
 	if err != nil {
 		return nil, err
 	}

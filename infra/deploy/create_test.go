@@ -16,6 +16,7 @@ import (
 
 	"warren/definitions"
 	"warren/internal/project"
+	"warren/test/pulumienv"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -30,7 +31,7 @@ func newEmptyDir(t *testing.T) string {
 	require.NoError(t, os.Mkdir(dir, 0o700))
 	t.Setenv("PATH", bin)
 	t.Setenv("HOME", t.TempDir())
-	t.Setenv("PULUMI_BACKEND_URL", "")
+	pulumienv.Isolate(t)
 	return dir
 }
 
@@ -57,7 +58,7 @@ func TestNewProjectUsesProductionDefaults(t *testing.T) {
 	assert.True(t, c.Protected)
 	assert.Equal(t, []string{topology.OfficialImage, topology.OfficialHAProxyImage}, c.Images())
 	assert.Equal(t, "amqp://admin:@127.0.0.1:5672/%2F", c.Outputs(topology.Secrets{}).AMQPURL)
-	assert.Contains(t, project.Backend(dir), "file://"+project.Home()+"/007-")
+	assert.Contains(t, project.Backend(t.Context(), dir), "file://"+project.Home()+"/007-")
 	text, err := os.ReadFile(filepath.Join(dir, c.Application[0]))
 	require.NoError(t, err)
 	app, err := definitions.Parse(definitions.Target{Series: c.Series}, definitions.Source{Text: text})
@@ -68,9 +69,9 @@ func TestNewProjectUsesProductionDefaults(t *testing.T) {
 		assert.Equal(t, topology.QuorumQueue, queue.QueueType(), queue.Name)
 	}
 
-	backend := project.Backend(dir)
+	backend := project.Backend(t.Context(), dir)
 	c = createStack(t, dir, "secure", Choices{TLS: topology.TLSOptional, Monitoring: true})
-	assert.Equal(t, backend, project.Backend(dir), "a second stack changes no other file")
+	assert.Equal(t, backend, project.Backend(t.Context(), dir), "a second stack changes no other file")
 	assert.Equal(t, "https://127.0.0.1:15671", c.Outputs(topology.Secrets{}).ManagementURL)
 	assert.Contains(t, c.Images(), topology.OfficialPrometheusImage)
 
@@ -110,10 +111,10 @@ func TestCreateWritesNothingOnError(t *testing.T) {
 		choices Choices
 		prepare func(t *testing.T, dir string)
 	}{
-		"warren:tls":        {stack: "prod", choices: Choices{TLS: "yes"}},
-		"warren:nodes":      {stack: "prod", choices: Choices{Hosts: []string{"192.0.2.1"}}},
-		"unix:///a=ADDRESS": {stack: "prod", choices: Choices{Hosts: []string{"unix:///a"}}},
-		"warren:stack":      {stack: "../prod"},
+		"warren:tls":             {stack: "prod", choices: Choices{TLS: "yes"}},
+		"warren:nodes":           {stack: "prod", choices: Choices{Hosts: []string{"192.0.2.1"}}},
+		"unix:///a=ADDRESS":      {stack: "prod", choices: Choices{Hosts: []string{"unix:///a"}}},
+		"not a valid stack name": {stack: "../prod"},
 		"it contains notes.txt": {stack: "prod", prepare: func(t *testing.T, dir string) {
 			touch(t, dir, "notes.txt")
 		}},

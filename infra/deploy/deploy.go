@@ -18,6 +18,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -54,15 +55,19 @@ type Options struct {
 
 // Stack is a stack of the project. It does not have to exist in Pulumi's backend yet.
 type Stack struct {
+	// reference is the name that Pulumi gets, which may be qualified, as in "acme/warren/dev".
+	reference string
+	// name is the last part of reference. Files and Docker objects are named after it.
 	name string
 	opts Options
 	// root is the project directory.
 	root string
 	// workDir contains the copies of Pulumi.yaml and Pulumi.<stack>.yaml that Pulumi may write to.
 	workDir string
-	// backend is the URL of the backend that stores the state. It is empty if Pulumi uses the backend that it
-	// is logged in to.
+	// backend is the URL of the backend that stores the state. See [project.Backend].
 	backend string
+	// usesFallback reports whether backend is the directory that Warren provides for users without a login.
+	usesFallback bool
 	// settings contains the stack's settings, with the overrides in opts.Config applied.
 	settings settings
 	// progress prints to opts.Stderr.
@@ -93,11 +98,24 @@ func Activate(
 	return root, env, err
 }
 
-// Open activates the project in dir or in a parent of dir, and returns the named stack.
-func Open(ctx context.Context, dir, name string, opts Options) (*Stack, error) {
-	if name == "" || strings.ContainsAny(name, "/ ") {
-		return nil, fmt.Errorf("%q is not a valid stack name: pass --stack with a name that has no "+
-			"organization or project", name)
+// stackReference matches the forms in which Pulumi accepts the name of a stack. It excludes parts such as
+// "..", because a directory is named after the stack.
+var stackReference = regexp.MustCompile(`^([\w-][\w.-]*/){0,2}[\w-][\w.-]*$`)
+
+// checkReference returns an error unless reference is the short or qualified name of a stack.
+func checkReference(reference string) error {
+	if !stackReference.MatchString(reference) {
+		return fmt.Errorf("%q is not a valid stack name: use STACK, ORGANIZATION/STACK or "+
+			"ORGANIZATION/PROJECT/STACK, with only letters, digits, hyphens, underscores and periods", reference)
+	}
+	return nil
+}
+
+// Open activates the project in dir or in a parent of dir, and returns a stack. reference is the name of the
+// stack, which may be qualified with an organization, or with an organization and a project.
+func Open(ctx context.Context, dir, reference string, opts Options) (*Stack, error) {
+	if err := checkReference(reference); err != nil {
+		return nil, err
 	}
 	if err := checkFlags(opts.PulumiFlags); err != nil {
 		return nil, err
@@ -111,22 +129,27 @@ func Open(ctx context.Context, dir, name string, opts Options) (*Stack, error) {
 	if err != nil {
 		return nil, err
 	}
+	if parts := strings.Split(reference, "/"); len(parts) == 3 && parts[1] != project.Read(root).Name {
+		return nil, fmt.Errorf("stack %s belongs to the project %s, but %s contains the project %s: run this "+
+			"command in the directory of the stack's project", reference, parts[1], root, project.Read(root).Name)
+	}
+	name := project.ShortName(reference)
 	s := &Stack{
-		name:     name,
-		opts:     opts,
-		root:     root,
-		workDir:  filepath.Join(root, ".warren", "stacks", name),
-		backend:  project.Backend(root),
-		progress: progress.To(opts.Stderr),
+		reference:    reference,
+		name:         name,
+		opts:         opts,
+		root:         root,
+		workDir:      filepath.Join(root, ".warren", "stacks", name),
+		backend:      project.Backend(ctx, root),
+		usesFallback: project.UsesFallbackBackend(ctx, root),
+		progress:     progress.To(opts.Stderr),
 	}
 	s.settings, err = readSettings(root, name, opts.Config)
 	return s, err
 }
 
 // Backend describes where the stack's state is stored, for use in messages.
-func (s *Stack) Backend() string {
-	return cmp.Or(project.WithoutCredentials(s.backend), "the backend that Pulumi is logged in to")
-}
+func (s *Stack) Backend() string { return project.DescribeBackend(s.backend) }
 
 // Init selects the stack in Pulumi. If the stack does not exist, Init creates it without resources.
 func (s *Stack) Init(ctx context.Context) error {
@@ -136,7 +159,7 @@ func (s *Stack) Init(ctx context.Context) error {
 	if err := s.selectStack(ctx); !errors.Is(err, errNoStack) {
 		return err
 	}
-	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.name); err != nil {
+	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.reference); err != nil {
 		return err
 	}
 	return s.selectStack(ctx)
@@ -146,7 +169,7 @@ func (s *Stack) Init(ctx context.Context) error {
 // `warren:userPasswords["app"]`.
 func (s *Stack) SetSecret(ctx context.Context, path, value string) error {
 	_, err := s.pulumi(ctx, s.root, strings.NewReader(value), "config", "set", "--secret", "--path", path,
-		"--stack", s.name)
+		"--stack", s.reference)
 	return err
 }
 
@@ -158,7 +181,7 @@ func (s *Stack) Preview(ctx context.Context) error {
 	}
 	_, err := s.exportState(ctx)
 	if errors.Is(err, errNoStack) {
-		_, err = s.pulumi(ctx, s.workDir, nil, "stack", "init", s.name)
+		_, err = s.pulumi(ctx, s.workDir, nil, "stack", "init", s.reference)
 	}
 	if err != nil {
 		return err
@@ -237,6 +260,11 @@ func (s *Stack) prepareStateAndImages(ctx context.Context) (st state, created bo
 	case imagesErr != nil:
 		return nil, false, imagesErr
 	case errors.Is(findErr, errNoStack):
+		// The Pulumi program would refuse too, but only after a stack has been created in the wrong backend. It
+		// also reports any unreachable engines.
+		if _, err := s.checkNoOtherState(ctx, ""); err != nil {
+			return nil, false, err
+		}
 		return nil, true, s.create(ctx)
 	case findErr != nil:
 		return nil, false, findErr
@@ -255,8 +283,7 @@ func (s *Stack) prepareStateAndImages(ctx context.Context) (st state, created bo
 func (s *Stack) Down(ctx context.Context) error {
 	err := s.findStack(ctx)
 	if errors.Is(err, errNoStack) {
-		s.progress.Printf("There is no stack %s in %s.", s.name, s.Backend())
-		return nil
+		return s.confirmAbsent(ctx)
 	}
 	if err != nil {
 		return err
@@ -280,6 +307,12 @@ func (s *Stack) Down(ctx context.Context) error {
 	}
 	if err := s.checkMachine(ctx, st, "down"); err != nil {
 		return err
+	}
+	if !st.hasCluster() {
+		// Deleting an empty stack of the same name must not look as if the cluster had been deleted.
+		if _, err := s.checkNoOtherState(ctx, st.lastDeployment().Owner); err != nil {
+			return err
+		}
 	}
 
 	st, err = s.unprotect(ctx, st)
@@ -311,12 +344,12 @@ func (s *Stack) Down(ctx context.Context) error {
 	if err := s.deleteDirectories(ctx, directories); err != nil {
 		return err
 	}
-	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "rm", "--yes", s.name); err != nil {
+	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "rm", "--yes", s.reference); err != nil {
 		return err
 	}
 	s.progress.Printf("Stack %s is deleted. Its file %s was kept.", s.name, project.StackFile(s.name))
 	// The selection is kept, because a repeated `warren down` would otherwise go on to another stack.
-	isSelected := s.name != project.FallbackStack && project.DefaultStack(ctx, s.root) == s.name
+	isSelected := s.name != project.FallbackStack && project.DefaultStack(ctx, s.root) == s.reference
 	if isSelected && len(project.Stacks(s.root)) > 1 {
 		s.progress.Printf("Commands without --stack still use stack %s, and `warren up` would create it again. "+
 			"To use another stack, run `warren pulumi stack select NAME`.", s.name)
@@ -326,7 +359,7 @@ func (s *Stack) Down(ctx context.Context) error {
 
 // selectStack selects the stack in Pulumi. It returns errNoStack if the stack does not exist.
 func (s *Stack) selectStack(ctx context.Context) error {
-	_, err := s.pulumi(ctx, s.root, nil, "stack", "select", "--stack", s.name)
+	_, err := s.pulumi(ctx, s.root, nil, "stack", "select", "--stack", s.reference)
 	return err
 }
 
@@ -334,16 +367,16 @@ func (s *Stack) selectStack(ctx context.Context) error {
 // selects it, so that plain Pulumi commands have the same default. It does not select any other stack,
 // because a command with --stack must not redirect the commands that follow it.
 func (s *Stack) findStack(ctx context.Context) error {
-	if s.name == project.DefaultStack(ctx, s.root) && os.Getenv(project.StackVariable) == "" {
+	if s.reference == project.DefaultStack(ctx, s.root) && os.Getenv(project.StackVariable) == "" {
 		return s.selectStack(ctx)
 	}
-	_, err := s.pulumi(ctx, s.root, nil, "stack", "--show-name", "--stack", s.name)
+	_, err := s.pulumi(ctx, s.root, nil, "stack", "--show-name", "--stack", s.reference)
 	return err
 }
 
 // create creates the stack without resources.
 func (s *Stack) create(ctx context.Context) error {
-	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.name); err != nil {
+	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.reference); err != nil {
 		return err
 	}
 	return s.findStack(ctx)
@@ -367,6 +400,9 @@ func (s *Stack) prepareFiles() error {
 	return s.copyFiles()
 }
 
+// saltLine matches the line of a stack file that ties the file to a passphrase.
+var saltLine = regexp.MustCompile(`(?m)^encryptionsalt: .*\n?`)
+
 // copyFiles copies Pulumi.yaml and the stack file into s.workDir. A missing file is copied as an empty
 // file.
 func (s *Stack) copyFiles() error {
@@ -377,6 +413,11 @@ func (s *Stack) copyFiles() error {
 		text, err := os.ReadFile(filepath.Join(s.root, name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
+		}
+		// All backends share the stack file, so `pulumi stack init` may have left the salt of another backend's
+		// passphrase in it. Unless the file has secrets, the salt in the state is sufficient.
+		if s.usesFallback && len(securePaths(text)) == 0 {
+			text = saltLine.ReplaceAll(text, nil)
 		}
 		if err := os.WriteFile(filepath.Join(s.workDir, name), text, 0o600); err != nil {
 			return err

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/wait"
+	"warren/test/pulumienv"
 )
 
 // testProject is a temporary project, with fakes for the programs that the package runs.
@@ -26,7 +27,7 @@ type testProject struct {
 
 // newProject creates a project whose backend contains the stack dev. state is the JSON that the fake pulumi
 // prints for `pulumi stack export`. The name of the project directory, "a project", contains a space in
-// order to test quoting.
+// order to test quoting. The project uses an empty fake engine.
 func newProject(t *testing.T, state string) *testProject {
 	t.Helper()
 	p := &testProject{t: t, dir: filepath.Join(t.TempDir(), "a project"), binDir: t.TempDir()}
@@ -36,6 +37,8 @@ func newProject(t *testing.T, state string) *testProject {
 	p.write("state.json", state)
 	p.write("backend/stacks/dev", "")
 	p.write("images/build", "#!/bin/sh\necho \"$*\"")
+	pulumienv.Isolate(t)
+	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, ""))
 	t.Setenv("PULUMI_BACKEND_URL", "file://"+p.file(".warren/state"))
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "")
 	t.Setenv("PATH", p.binDir+":"+os.Getenv("PATH"))
@@ -134,8 +137,8 @@ const emptyState = `{"version": 3, "deployment": {"resources": []}}`
 func TestPulumiIsNeeded(t *testing.T) {
 	p := newProject(t, emptyState)
 	t.Setenv("PATH", t.TempDir())
-	_, err := p.up(Options{})
-	assert.ErrorContains(t, err, "there is no pulumi on PATH")
+	s, _ := p.open("dev")
+	assert.ErrorContains(t, s.Preview(t.Context()), "there is no pulumi on PATH")
 }
 
 func TestPreviewChangesNothing(t *testing.T) {

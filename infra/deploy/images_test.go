@@ -92,8 +92,8 @@ func TestOpenRejectsAnInvalidStackFile(t *testing.T) {
 }
 
 func TestImagesReportAnUnreachableEngine(t *testing.T) {
-	t.Setenv("DOCKER_HOST", "unix:///nosuch.sock")
 	s, _ := newProject(t, emptyState).open("dev")
+	t.Setenv("DOCKER_HOST", "unix:///nosuch.sock")
 	assert.ErrorContains(t, s.EnsureImages(t.Context()), "no Docker engine answers at unix:///nosuch.sock")
 }
 

@@ -26,7 +26,7 @@ type pulumiLock struct {
 // removeStaleLocks removes the locks of Pulumi processes that have died. Pulumi never removes such locks by
 // itself. It returns an error if the stack has a lock that is not known to be stale.
 func (s *Stack) removeStaleLocks(ctx context.Context) error {
-	dir, isFileBackend := project.BackendDir(s.backend)
+	dir, isFileBackend := project.BackendDir(project.AbsoluteBackend(s.root, s.backend))
 	if !isFileBackend {
 		return nil // For other backends, exportIfIdle checks the lock when a repair is needed.
 	}
@@ -64,10 +64,10 @@ func (s *Stack) exportIfIdle(ctx context.Context, st state) (state, error) {
 	stackResources := st.ofType(stackType)
 	if len(stackResources) == 0 {
 		return nil, fmt.Errorf("stack %s has unfinished operations but no resources: resolve them with "+
-			"`warren pulumi refresh --stack %[1]s`", s.name)
+			"`warren pulumi refresh --stack %[1]s`", s.reference)
 	}
 	_, err := s.pulumi(ctx, s.workDir, nil, "refresh", "--yes", "--skip-preview", "--skip-pending-creates",
-		"--stack", s.name, "--target", stackResources[0].text("urn"))
+		"--stack", s.reference, "--target", stackResources[0].text("urn"))
 	if err != nil {
 		return nil, fmt.Errorf("stack %s has unfinished operations, and cannot be locked to repair it: %w",
 			s.name, err)
@@ -88,12 +88,12 @@ func (s *Stack) removeLockIfStale(ctx context.Context, file, host string) error 
 	var holder pulumiLock
 	if err := json.Unmarshal(text, &holder); err != nil || holder.PID == 0 {
 		return fmt.Errorf("stack %s is locked, or a damaged lock was left behind (%s): if no deployment "+
-			"is running, remove the lock with `warren pulumi cancel --stack %[1]s`", s.name, file)
+			"is running, remove the lock with `warren pulumi cancel --stack %[1]s`", s.reference, file)
 	}
 	if holder.Hostname != host || isPulumiRunning(ctx, holder.PID) {
 		return fmt.Errorf("stack %s is locked by pid %d on %s, since %s: wait until that run ends, then run the "+
 			"same command again. If it has died, remove its lock with `warren pulumi cancel --stack %[1]s`",
-			s.name, holder.PID, holder.Hostname, holder.Timestamp)
+			s.reference, holder.PID, holder.Hostname, holder.Timestamp)
 	}
 	s.progress.Printf("The last run on stack %s (pid %d) died: removing its lock.", s.name, holder.PID)
 	for _, name := range []string{file, file + ".attrs"} {

@@ -3,12 +3,16 @@ package deploy
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"warren/infra/preflight"
 	"warren/internal/engine"
+	"warren/internal/parallel"
+	"warren/internal/project"
 	"warren/topology"
 )
 
@@ -44,12 +48,60 @@ func (s *Stack) checkMachine(ctx context.Context, st state, verb string) error {
 	return preflight.CheckMachine(ctx, docker, s.name, last.Owner, verb, lost)
 }
 
+// confirmAbsent is what [Stack.Down] does for a stack that the backend does not have. It only succeeds if the
+// engines do not have the stack either.
+func (s *Stack) confirmAbsent(ctx context.Context) error {
+	complete, err := s.checkNoOtherState(ctx, "")
+	if err != nil {
+		return err
+	}
+	if !complete {
+		return fmt.Errorf("there is no stack %s in %s, but its cluster may still exist, because not all of its "+
+			"Docker engines could be checked. Make sure that they are reachable. %s", s.reference, s.Backend(),
+			project.OtherBackendAdvice(ctx, s.root, s.name))
+	}
+	s.progress.Printf("There is no stack %s in %s.", s.reference, s.Backend())
+	return nil
+}
+
+// checkNoOtherState returns an error if the engines in the settings have a cluster with the stack's name that
+// does not belong to owner. This happens when the login has changed since the cluster was deployed. complete
+// reports whether all engines could be checked.
+func (s *Stack) checkNoOtherState(ctx context.Context, owner string) (complete bool, err error) {
+	hosts, hostsErr := s.settings.hosts()
+	if len(hosts) == 0 {
+		address, err := s.engineAddress(ctx)
+		if errors.Is(err, errNoStack) {
+			return false, nil // Pulumi can only evaluate the setting for a stack that exists.
+		}
+		if err != nil {
+			return false, err
+		}
+		hosts = []topology.Host{{Engine: address}}
+	}
+	found, enginesErr := parallel.Map(hosts, func(host topology.Host) (bool, error) {
+		docker, err := preflight.ConnectIfReachable(ctx, host)
+		if err != nil {
+			return false, err
+		}
+		defer docker.Close()
+		return preflight.HasForeignObjects(ctx, docker, s.name, owner)
+	})
+	if slices.Contains(found, true) {
+		return false, fmt.Errorf("stack %s has containers or volumes that another state created, and that are not "+
+			"recorded in %s. Nothing was changed. %s. If that state is lost, restore it with "+
+			"`warren restore ARCHIVE --state`, or manually remove the Docker objects with the label %s",
+			s.reference, s.Backend(), project.OtherBackendAdvice(ctx, s.root, s.name), topology.StackLabel(s.name))
+	}
+	return hostsErr == nil && enginesErr == nil, nil
+}
+
 // engineAddress returns the setting docker:host. It is empty if the environment selects the engine.
 func (s *Stack) engineAddress(ctx context.Context) (string, error) {
 	if address := s.settings.values[engineKey]; address != "" || !s.settings.engineMayBeSetElsewhere {
 		return address, nil
 	}
-	text, err := s.pulumi(ctx, s.root, nil, "config", "get", engineKey, "--json", "--stack", s.name)
+	text, err := s.pulumi(ctx, s.root, nil, "config", "get", engineKey, "--json", "--stack", s.reference)
 	if err != nil && strings.Contains(err.Error(), "not found") {
 		return "", nil
 	}

@@ -61,8 +61,8 @@ func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv(topology.LostVariable, "")
-			t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, c.volumes))
 			p := newProject(t, singleEngineState)
+			t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, c.volumes))
 			s, output := p.openWith("dev", Options{Lost: c.lost})
 			err := s.Down(t.Context())
 			if c.wantErr != "" {
@@ -84,7 +84,6 @@ func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
 // next run finds an engine without volumes, and must not conclude that it is on the wrong machine.
 func TestDownResumesAfterBeingKilled(t *testing.T) {
 	t.Setenv(topology.LostVariable, "")
-	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, ""))
 	p := newProject(t, strings.Replace(singleEngineState, `"resources": [`, `"pending_operations": [{"type": "deleting",
 		"resource": {"urn": "urn:pulumi:dev::warren::N$c::data"}}], "resources": [`, 1))
 	s, output := p.open("dev")
@@ -101,7 +100,6 @@ func TestMachineCheckAsksPulumiForTheEngineAddress(t *testing.T) {
 	} {
 		t.Run(file, func(t *testing.T) {
 			t.Setenv(topology.LostVariable, "")
-			t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, ""))
 			p := newProject(t, singleEngineState)
 			p.write("Pulumi.dev.yaml", file)
 			s, _ := p.open("dev")

@@ -38,7 +38,7 @@ func (s *Stack) unprotect(ctx context.Context, st state) (state, error) {
 		return st, nil
 	}
 	urn := resources[i].text("urn")
-	_, err := s.pulumi(ctx, s.workDir, nil, "state", "unprotect", "--yes", "--stack", s.name, urn)
+	_, err := s.pulumi(ctx, s.workDir, nil, "state", "unprotect", "--yes", "--stack", s.reference, urn)
 	if err != nil {
 		return nil, fmt.Errorf("removing the protection from stack %s: %w", s.name, err)
 	}
@@ -101,6 +101,6 @@ func (s *Stack) refuseDisruptions(ctx context.Context) error {
 		return nil
 	}
 	return fmt.Errorf("stack %s is protected (warren:protect), and this deployment would\n  %s\n%sNothing was "+
-		"changed. Run this in a terminal, or confirm with `warren up --stack %[1]s --yes`", s.name,
+		"changed. Run this in a terminal, or confirm with `warren up --stack %[1]s --yes`", s.reference,
 		strings.Join(steps, "\n  "), p.diagnostics())
 }

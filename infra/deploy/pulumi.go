@@ -49,7 +49,7 @@ func checkFlags(flags []string) error {
 // stackFlags returns the flags that select the stack, and the copy of Pulumi.<stack>.yaml that copyFiles
 // has put into s.workDir.
 func (s *Stack) stackFlags() []string {
-	return []string{"--stack", s.name, "--config-file", filepath.Join(s.workDir, project.StackFile(s.name))}
+	return []string{"--stack", s.reference, "--config-file", filepath.Join(s.workDir, project.StackFile(s.name))}
 }
 
 // addressesFile returns the path of the file to which the Pulumi program writes the stack outputs, without
@@ -140,7 +140,15 @@ func (s *Stack) pulumiError(ctx context.Context, verb string, err error, stderr 
 func (s *Stack) command(ctx context.Context, dir string, args []string) *exec.Cmd {
 	command := exec.CommandContext(ctx, "pulumi", args...)
 	command.Dir = dir
-	command.Env = append(command.Environ(), topology.AddressesVariable+"="+s.addressesFile())
+	// Pulumi stores the selected stack under the backend's URL as the user wrote it, so a relative URL is only
+	// resolved where that is necessary.
+	backend := s.backend
+	if dir != s.root {
+		backend = project.AbsoluteBackend(s.root, backend)
+	}
+	// Naming the backend keeps a `pulumi login` in another terminal from redirecting the remaining steps.
+	command.Env = append(command.Environ(), project.BackendVariable+"="+backend,
+		topology.AddressesVariable+"="+s.addressesFile())
 	for name, set := range map[string]bool{
 		topology.LostVariable: s.opts.Lost, topology.UpgradeVariable: s.opts.Upgrade,
 		topology.PruneVariable: s.opts.Prune,

@@ -499,7 +499,7 @@ func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[str
 // resetState replaces the stack's state, if it has one, with an empty state.
 func (s *Stack) resetState(ctx context.Context) error {
 	_, err := s.pulumi(ctx, s.workDir, nil, "stack", "rm", "--force", "--yes", "--preserve-config", "--stack",
-		s.name)
+		s.reference)
 	if err != nil && !errors.Is(err, errNoStack) {
 		return err
 	}

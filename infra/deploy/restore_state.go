@@ -84,7 +84,7 @@ func (s *Stack) stateToRestoreInto(
 	ctx context.Context, saved state, stackFiles map[string][]byte, objects []dockerObject,
 ) (state, error) {
 	discard := fmt.Sprintf("discard that state with `warren pulumi stack rm %s --force --preserve-config`, "+
-		"and run this command again", s.name)
+		"and run this command again", s.reference)
 	st, err := s.exportState(ctx)
 	if err != nil && !errors.Is(err, errNoStack) {
 		return nil, fmt.Errorf("%w. If the state is corrupted, move the stack's file out of %s, and run this "+
@@ -104,7 +104,7 @@ func (s *Stack) stateToRestoreInto(
 					s.name, s.Backend(), o.name, discard)
 			}
 		}
-		_, err := s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack", s.name)
+		_, err := s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack", s.reference)
 		if err != nil {
 			return nil, fmt.Errorf("%w. If the passphrase is lost, %s", err, discard)
 		}
@@ -155,7 +155,7 @@ func (s *Stack) backUpStackFile() error {
 	}
 	s.progress.Printf("%s was encrypted with another passphrase, and a copy is kept as %s. If you still have "+
 		"that passphrase, run `warren pulumi stack rm %s --force --preserve-config`, put the copy back, and "+
-		"repeat this command with that passphrase.", name, backup, s.name)
+		"repeat this command with that passphrase.", name, backup, s.reference)
 	return nil
 }
 
@@ -191,7 +191,7 @@ func (s *Stack) reusePassphrase(ctx context.Context, saved state) error {
 
 // checkSecretSettings returns an error if Pulumi cannot decrypt the secrets in the stack file.
 func (s *Stack) checkSecretSettings(ctx context.Context) error {
-	_, err := s.pulumi(ctx, s.workDir, nil, "config", "--show-secrets", "--stack", s.name)
+	_, err := s.pulumi(ctx, s.workDir, nil, "config", "--show-secrets", "--stack", s.reference)
 	if err != nil && strings.Contains(err.Error(), "message authentication failed") {
 		return errOtherKey
 	}

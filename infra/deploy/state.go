@@ -175,7 +175,7 @@ func (st state) hasVolumes() bool {
 // exportState reads the stack's state. A caller that acts on the pending operations must make sure that the
 // stack is not locked, because the pending operations of an active run disappear when that run finishes.
 func (s *Stack) exportState(ctx context.Context) (st state, err error) {
-	text, err := s.pulumi(ctx, s.workDir, nil, "stack", "export", "--stack", s.name)
+	text, err := s.pulumi(ctx, s.workDir, nil, "stack", "export", "--stack", s.reference)
 	if err == nil {
 		st, err = parseState(text)
 	}
@@ -205,7 +205,7 @@ func (s *Stack) importState(ctx context.Context, st state) error {
 	if err != nil {
 		return err
 	}
-	_, err = s.pulumi(ctx, s.workDir, bytes.NewReader(text), "stack", "import", "--stack", s.name)
+	_, err = s.pulumi(ctx, s.workDir, bytes.NewReader(text), "stack", "import", "--stack", s.reference)
 	if err != nil {
 		return err
 	}

@@ -120,16 +120,9 @@ const wrongEngineAdvice = "If the stack runs on another machine, run this comman
 // only such resources, the command is refused even if lost is true. They have the same names as the stack's
 // resources, so Pulumi would delete the other state's volumes.
 func CheckMachine(ctx context.Context, docker *engine.Client, stack, owner, verb string, lost bool) error {
-	objects, err := listObjects(ctx, docker, stack)
+	labelSets, err := listLabels(ctx, docker, stack)
 	if err != nil {
 		return err
-	}
-	var labelSets []map[string]string
-	for _, c := range objects.containers {
-		labelSets = append(labelSets, c.Labels)
-	}
-	for _, v := range objects.volumes {
-		labelSets = append(labelSets, v.Labels)
 	}
 
 	isOwn := func(labels map[string]string) bool { return owner != "" && labels[topology.LabelOwner] == owner }
@@ -143,6 +136,33 @@ func CheckMachine(ctx context.Context, docker *engine.Client, stack, owner, verb
 		return stackNotFoundError(docker, stack, verb)
 	}
 	return nil
+}
+
+// HasForeignObjects reports whether an engine has containers or volumes of a stack that belong to another
+// state than the one that owner identifies.
+func HasForeignObjects(ctx context.Context, docker *engine.Client, stack, owner string) (bool, error) {
+	labelSets, err := listLabels(ctx, docker, stack)
+	if err != nil {
+		return false, err
+	}
+	isForeign := func(labels map[string]string) bool { return IsForeign(labels, owner) }
+	return slices.ContainsFunc(labelSets, isForeign), nil
+}
+
+// listLabels returns the labels of each container and volume that a stack has on an engine.
+func listLabels(ctx context.Context, docker *engine.Client, stack string) ([]map[string]string, error) {
+	objects, err := listObjects(ctx, docker, stack)
+	if err != nil {
+		return nil, err
+	}
+	var labelSets []map[string]string
+	for _, c := range objects.containers {
+		labelSets = append(labelSets, c.Labels)
+	}
+	for _, v := range objects.volumes {
+		labelSets = append(labelSets, v.Labels)
+	}
+	return labelSets, nil
 }
 
 // stackNotFoundError returns the error for a deployed stack that has no resources on an engine.

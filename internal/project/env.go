@@ -1,13 +1,11 @@
 package project
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -42,30 +40,9 @@ func ToolsDir(root string) string {
 	return filepath.Join(root, ".warren", "tools")
 }
 
-// Backend returns the URL of the backend that stores the project's state, in the environment that
-// [Activate] sets up. It returns an empty string if Pulumi uses the backend that it is logged in to.
-func Backend(root string) string {
-	return cmp.Or(os.Getenv("PULUMI_BACKEND_URL"), Read(root).Backend.URL)
-}
-
-// BackendDir returns the directory of a file:// backend. It returns false for any other backend.
-func BackendDir(backend string) (dir string, ok bool) {
-	address, err := url.Parse(backend)
-	if err != nil || address.Scheme != "file" {
-		return "", false
-	}
-	// URLs such as file://~ and file://./state are parsed as having a host.
-	dir = filepath.FromSlash(address.Host + address.Path)
-	if relative, ok := strings.CutPrefix(dir, "~"); ok {
-		userHome, err := os.UserHomeDir()
-		return userHome + relative, err == nil
-	}
-	return dir, true
-}
-
 // Env returns the environment variables that Pulumi needs in addition to those of this process. They select
-// Warren's own toolchain. They also select Warren's own state and passphrase, unless the user has
-// configured a backend or a passphrase. Env does not create any files.
+// Warren's own toolchain, and provide a backend and a passphrase where the user has none. Pulumi keeps the
+// user's home directory, which contains the login and the selected stack.
 func Env(ctx context.Context, root string) map[string]string {
 	env := map[string]string{
 		// Pulumi takes the salt for a stack's secrets from the state, so that it never writes the salt into
@@ -74,7 +51,6 @@ func Env(ctx context.Context, root string) map[string]string {
 		"PULUMI_SKIP_UPDATE_CHECK":                 "true",
 	}
 	path := os.Getenv("PATH")
-	dataDirectory := dataDir(ctx, root)
 	if Read(root).IsStandalone() {
 		env[ProgramVariable], _ = os.Executable() // If this is empty, the plugin uses warren from PATH.
 		_, err := exec.LookPath("pulumi")
@@ -82,45 +58,52 @@ func Env(ctx context.Context, root string) map[string]string {
 		if err != nil || exists(filepath.Join(ToolsDir(root), "pulumi")) && !hasRecentPulumi(ctx) {
 			env["PATH"] = ToolsDir(root) + ":" + path
 		}
-	} else {
-		if !slices.Contains(filepath.SplitList(path), ToolsDir(root)) {
-			env["PATH"] = ToolsDir(root) + ":" + filepath.Join(root, "bin") + ":" + path
-		}
-		// Warren's own Pulumi, and its own build of the Docker plugin, store their plugins in the project.
-		pulumiHome := filepath.Join(root, ".warren", "pulumi")
-		if exists(filepath.Join(ToolsDir(root), "pulumi")) || exists(filepath.Join(pulumiHome, "plugins")) {
-			env["PULUMI_HOME"] = pulumiHome
-		}
-		if Backend(root) == "" {
-			env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(dataDirectory, "state")
-		}
+	} else if !slices.Contains(filepath.SplitList(path), ToolsDir(root)) {
+		env["PATH"] = ToolsDir(root) + ":" + filepath.Join(root, "bin") + ":" + path
 	}
-	if dir, isFile := BackendDir(Backend(root)); isFile && !filepath.IsAbs(dir) {
-		// The path must be absolute, because Pulumi also runs in other directories.
-		env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(root, dir)
+	if _, chosen := chosenBackend(root); !chosen {
+		env[BackendVariable] = Backend(ctx, root)
 	}
-	if _, set := os.LookupEnv("PULUMI_CONFIG_PASSPHRASE"); !set && os.Getenv(passphraseFileVariable) == "" {
-		env[passphraseFileVariable] = filepath.Join(dataDirectory, "passphrase")
+	if file := generatedPassphrase(ctx, root); file != "" {
+		env[passphraseFileVariable] = file
+	}
+	// The user's paths must be absolute, because Pulumi also runs in other directories.
+	for _, name := range []string{"PULUMI_HOME", passphraseFileVariable} {
+		if value := os.Getenv(name); value != "" && !filepath.IsAbs(value) {
+			workingDir, _ := os.Getwd() // Without a working directory, the path stays as it is.
+			env[name] = filepath.Join(workingDir, value)
+		}
 	}
 	return env
+}
+
+// generatedPassphrase returns the path of the passphrase that Warren generates, or "" if it does not apply.
+// It only applies to a backend that Warren has set up, which is the fallback backend or the backend of a
+// project from `warren init`. The stacks in any other backend have the user's passphrase or secrets provider.
+func generatedPassphrase(ctx context.Context, root string) string {
+	if _, set := os.LookupEnv("PULUMI_CONFIG_PASSPHRASE"); set || os.Getenv(passphraseFileVariable) != "" {
+		return ""
+	}
+	file := Read(root)
+	if file.IsStandalone() && file.Backend.URL != "" || UsesFallbackBackend(ctx, root) {
+		return filepath.Join(dataDir(ctx, root), "passphrase")
+	}
+	return ""
 }
 
 // Activate sets the variables of [Env] in the environment of this process, and returns the variables that
 // it has set. On first use, it creates the project's state directory and passphrase.
 func Activate(ctx context.Context, root string) (map[string]string, error) {
 	env := Env(ctx, root)
-	dataDirectory := dataDir(ctx, root)
 	// Pulumi does not create the state directory. It is created here only if it is inside Warren's data
-	// directory or the project, because any other path may be on a disk that is not mounted. In that case,
-	// only the data directory is created.
-	stateDir, _ := BackendDir(cmp.Or(env["PULUMI_BACKEND_URL"], Backend(root)))
-	if !strings.HasPrefix(stateDir, dataDirectory) && !strings.HasPrefix(stateDir, root) {
-		stateDir = dataDirectory
+	// directory or the project, because any other path may be on a disk that is not mounted.
+	stateDir, _ := BackendDir(AbsoluteBackend(root, Backend(ctx, root)))
+	if strings.HasPrefix(stateDir+"/", dataDir(ctx, root)+"/") || strings.HasPrefix(stateDir, root+"/") {
+		if err := os.MkdirAll(stateDir, 0o700); err != nil {
+			return nil, err
+		}
 	}
-	if err := os.MkdirAll(stateDir, 0o700); err != nil {
-		return nil, err
-	}
-	if file, ok := env[passphraseFileVariable]; ok && !exists(file) {
+	if file := generatedPassphrase(ctx, root); file != "" && !exists(file) {
 		if err := createPassphrase(file); err != nil {
 			return nil, fmt.Errorf("creating the passphrase for the stacks' secrets: %w", err)
 		}
@@ -134,17 +117,6 @@ func Activate(ctx context.Context, root string) (map[string]string, error) {
 		}
 	}
 	return env, nil
-}
-
-// Manages reports whether a stack is deployed by Warren, in the environment that [Env] describes. It
-// returns false for a stack of a Pulumi program that the user has written.
-func Manages(ctx context.Context, root, stack string) bool {
-	if Read(root).IsStandalone() {
-		return true
-	}
-	stacks := filepath.Join(dataDir(ctx, root), "state", ".pulumi", "stacks")
-	matches, err := filepath.Glob(filepath.Join(stacks, "*", stack+".json*"))
-	return err == nil && len(matches) > 0
 }
 
 // dataDir returns the directory for Warren's own Pulumi state and passphrase. It is chosen so that `git
@@ -172,16 +144,26 @@ var ErrPassphrase = errors.New("incorrect passphrase, or none is set")
 // PassphraseError returns an error with advice if Pulumi's output reports that a stack's passphrase is
 // wrong or missing. Otherwise it returns nil.
 func PassphraseError(stack, output string) error {
-	if !strings.Contains(output, "incorrect passphrase") && !strings.Contains(output, "passphrase must be set") {
+	var detail string
+	switch {
+	case strings.Contains(output, "passphrase must be set"):
+		detail = "For a new stack, choose a passphrase and keep it"
+	case strings.Contains(output, "incorrect passphrase"):
+		detail = "If Warren generated the passphrase, unset both. If " + StackFile(stack) +
+			" has the encryptionsalt of an earlier stack and no secrets, remove that line"
+	default:
 		return nil
 	}
 	return fmt.Errorf("stack %q: %w: set %s or PULUMI_CONFIG_PASSPHRASE to "+
-		"the value that the stack was deployed with", stack, ErrPassphrase, passphraseFileVariable)
+		"the value that the stack was deployed with. %s", stack, ErrPassphrase, passphraseFileVariable, detail)
 }
 
 // createPassphrase writes a random passphrase to a file. It never replaces a passphrase that a concurrent
 // run has just created.
 func createPassphrase(file string) error {
+	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		return err
+	}
 	if err := atomicfile.WriteNew(file, []byte(rand.Text()+rand.Text()), 0o600); !errors.Is(err, fs.ErrExist) {
 		return err
 	}

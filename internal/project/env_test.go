@@ -11,22 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/project"
+	"warren/test/pulumienv"
 )
-
-// cleanEnv unsets Pulumi's environment variables for the duration of a test.
-func cleanEnv(t *testing.T) {
-	t.Helper()
-	// project.Activate changes PATH. Calling t.Setenv with the current value makes the test restore PATH
-	// afterwards.
-	t.Setenv("PATH", os.Getenv("PATH"))
-	for _, name := range []string{
-		"PULUMI_BACKEND_URL", "PULUMI_CONFIG_PASSPHRASE", "PULUMI_CONFIG_PASSPHRASE_FILE", "PULUMI_HOME",
-	} {
-		// t.Setenv is called only so that the test restores the variable afterwards.
-		t.Setenv(name, "")
-		require.NoError(t, os.Unsetenv(name))
-	}
-}
 
 func activate(t *testing.T, root string) map[string]string {
 	t.Helper()
@@ -43,7 +29,7 @@ func git(t *testing.T, dir string, args ...string) {
 }
 
 func TestStateAndPassphraseAreInTheProject(t *testing.T) {
-	cleanEnv(t)
+	pulumienv.Isolate(t)
 	root := t.TempDir()
 	state, file := filepath.Join(root, ".warren/state"), filepath.Join(root, ".warren/passphrase")
 	assert.Equal(t, "file://"+state, project.Env(t.Context(), root)["PULUMI_BACKEND_URL"])
@@ -60,7 +46,7 @@ func TestStateAndPassphraseAreInTheProject(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 
-	cleanEnv(t)
+	pulumienv.Isolate(t)
 	git(t, root, "init", "-q")
 	assert.Equal(t, file, activate(t, root)["PULUMI_CONFIG_PASSPHRASE_FILE"],
 		"the path must not change when the project becomes a git repository")
@@ -70,7 +56,7 @@ func TestStateAndPassphraseAreInTheProject(t *testing.T) {
 }
 
 func TestGitCleanLeavesStateAndPassphrase(t *testing.T) {
-	cleanEnv(t)
+	pulumienv.Isolate(t)
 	root := t.TempDir()
 	git(t, root, "init", "-q")
 	env := activate(t, root)
@@ -81,12 +67,13 @@ func TestGitCleanLeavesStateAndPassphrase(t *testing.T) {
 
 // The commands that `warren doctor` and the alerts suggest must work when they are pasted into a shell.
 func TestWarrenIsOnThePath(t *testing.T) {
+	pulumienv.Isolate(t)
 	root := t.TempDir()
 	assert.Contains(t, filepath.SplitList(project.Env(t.Context(), root)["PATH"]), filepath.Join(root, "bin"))
 }
 
 func TestTheUsersOwnStateAndPassphraseTakePrecedence(t *testing.T) {
-	cleanEnv(t)
+	pulumienv.Isolate(t)
 	t.Setenv("PULUMI_BACKEND_URL", "s3://states")
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "")
 	root := t.TempDir()
@@ -96,10 +83,48 @@ func TestTheUsersOwnStateAndPassphraseTakePrecedence(t *testing.T) {
 	assert.NoFileExists(t, filepath.Join(root, ".warren/passphrase"))
 }
 
-func TestPulumiHomeIsSetOnlyForTheProjectsOwnPulumi(t *testing.T) {
+func TestALoginIsNotOverridden(t *testing.T) {
+	pulumienv.LogIn(t, "s3://login")
 	root := t.TempDir()
-	assert.NotContains(t, project.Env(t.Context(), root), "PULUMI_HOME")
 	require.NoError(t, os.MkdirAll(project.ToolsDir(root), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(project.ToolsDir(root), "pulumi"), nil, 0o700))
-	assert.Equal(t, filepath.Join(root, ".warren/pulumi"), project.Env(t.Context(), root)["PULUMI_HOME"])
+	env := activate(t, root)
+	for _, name := range []string{"PULUMI_HOME", "PULUMI_BACKEND_URL", "PULUMI_CONFIG_PASSPHRASE_FILE"} {
+		assert.NotContains(t, env, name)
+	}
+	assert.NoFileExists(t, filepath.Join(root, ".warren/passphrase"))
+}
+
+func TestBackendHasPulumisPrecedence(t *testing.T) {
+	root := t.TempDir()
+	pulumienv.Isolate(t)
+	t.Setenv("PULUMI_ACCESS_TOKEN", "token")
+	assert.Equal(t, "https://api.pulumi.com", project.Backend(t.Context(), root))
+
+	pulumienv.LogIn(t, "s3://login")
+	t.Setenv("PULUMI_ACCESS_TOKEN", "token")
+	assert.Equal(t, "s3://login", project.Backend(t.Context(), root))
+
+	file := filepath.Join(root, "Pulumi.yaml")
+	require.NoError(t, os.WriteFile(file, []byte("backend:\n  url: s3://project\n"), 0o600))
+	assert.Equal(t, "s3://project", project.Backend(t.Context(), root))
+
+	t.Setenv("PULUMI_BACKEND_URL", "s3://variable")
+	assert.Equal(t, "s3://variable", project.Backend(t.Context(), root))
+}
+
+func TestAnUnreadableLoginDoesNotSelectTheFallbackBackend(t *testing.T) {
+	pulumienv.Isolate(t)
+	file := filepath.Join(os.Getenv("PULUMI_HOME"), "credentials.json")
+	require.NoError(t, os.WriteFile(file, []byte("damaged"), 0o600))
+	assert.NotContains(t, activate(t, t.TempDir()), "PULUMI_BACKEND_URL")
+}
+
+func TestRelativePathsAreResolved(t *testing.T) {
+	pulumienv.Isolate(t)
+	root := t.TempDir()
+	t.Chdir(root)
+	t.Setenv("PULUMI_CONFIG_PASSPHRASE_FILE", "secret")
+	assert.Equal(t, filepath.Join(root, "secret"), activate(t, root)["PULUMI_CONFIG_PASSPHRASE_FILE"])
+	assert.Equal(t, "file:///p/state?metadata=skip", project.AbsoluteBackend("/p", "file://./state?metadata=skip"))
 }

@@ -71,7 +71,7 @@ const (
 )
 
 // StackFile returns the name of a stack's configuration file in the project directory.
-func StackFile(stack string) string { return filePrefix + stack + fileSuffix }
+func StackFile(stack string) string { return filePrefix + ShortName(stack) + fileSuffix }
 
 // Stacks returns the names of the stacks that have a configuration file in a directory.
 func Stacks(dir string) []string {

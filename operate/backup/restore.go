@@ -58,6 +58,8 @@ type Printer interface {
 
 // RestoreOptions configures [Archive.RestoreStack].
 type RestoreOptions struct {
+	// Stack is the name under which Pulumi knows the archive's stack. It may be qualified.
+	Stack string
 	// Component is the name of the cluster's Pulumi component. It may be empty if the stack has only one.
 	Component string
 	// Printer receives the results.
@@ -92,7 +94,7 @@ func (a *Archive) RestoreStack(ctx context.Context, target Target, o RestoreOpti
 	}
 
 	// Step 3: move the held messages back to their queues.
-	outputs, err := cluster.StackOutputs(ctx, ".", a.Stack, o.Component)
+	outputs, err := cluster.StackOutputs(ctx, ".", o.Stack, o.Component)
 	if err != nil {
 		return err
 	}
@@ -118,7 +120,7 @@ func (a *Archive) RestoreStack(ctx context.Context, target Target, o RestoreOpti
 	if err := target.Finish(); err != nil {
 		return err
 	}
-	return errors.Join(o.Printer.PrintAddresses(a.Stack, outputs), reportErr)
+	return errors.Join(o.Printer.PrintAddresses(o.Stack, outputs), reportErr)
 }
 
 // restoreVolumes replaces the stack's volumes with the archive's data. It does nothing if an earlier run has

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -63,7 +64,7 @@ func StackOutputs(
 		return outputs,
 			fmt.Errorf("stack %q: %w; deploy it with `warren up --stack %[1]s` or `pulumi up`", stack, err)
 	}
-	outputs.Stack = cmp.Or(outputs.Stack, stack)
+	outputs.Stack = cmp.Or(outputs.Stack, project.ShortName(stack))
 	if err != nil {
 		return outputs, err
 	}
@@ -119,26 +120,15 @@ func componentOutputs(state []byte, name string) (outputs topology.Outputs, err 
 }
 
 // runPulumiStack runs a subcommand of `pulumi stack` in the project directory root, and returns its output.
-// If Pulumi is on the PATH and the stack belongs to the user's own Pulumi program, it uses the user's
-// environment unchanged. Otherwise it adds the variables from project.Env, as `warren up` does.
+// It uses the same Pulumi, backend and passphrase as `warren up`.
 func runPulumiStack(ctx context.Context, root, stack string, args ...string) ([]byte, error) {
-	path, err := exec.LookPath("pulumi")
-	onPath := err == nil
-	available := onPath
-	env := os.Environ()
-	if !onPath || project.Manages(ctx, root, stack) {
-		// Use Warren's own copy of Pulumi if there is no other, or if the project was not created by `warren
-		// init`.
-		bundled, err := exec.LookPath(filepath.Join(project.ToolsDir(root), "pulumi"))
-		if err == nil && (!onPath || !project.Read(root).IsStandalone()) {
-			path = bundled
-			available = true
-		}
-		for name, value := range project.Env(ctx, root) {
-			env = append(env, name+"="+value)
-		}
+	env := project.Env(ctx, root)
+	// The PATH in env starts with Warren's own tools, but os/exec only searches the PATH of this process.
+	path, err := exec.LookPath(filepath.Join(project.ToolsDir(root), "pulumi"))
+	if err != nil || env["PATH"] == "" {
+		path, err = exec.LookPath("pulumi")
 	}
-	if !available {
+	if err != nil {
 		return nil, project.ErrNoPulumi
 	}
 
@@ -146,14 +136,17 @@ func runPulumiStack(ctx context.Context, root, stack string, args ...string) ([]
 		[]string{"--show-secrets", "--non-interactive", "--color", "never", "--stack", stack})...)
 	var stderr strings.Builder
 	cmd.Dir = root
-	cmd.Env = env
+	cmd.Env = cmd.Environ()
+	for name, value := range env {
+		cmd.Env = append(cmd.Env, name+"="+value)
+	}
 	cmd.Stderr = &stderr
 	text, err := cmd.Output()
 	switch {
 	case ctx.Err() != nil:
 		return nil, fmt.Errorf("reading the outputs of stack %q: %w", stack, ctx.Err())
 	case err != nil:
-		return nil, explainPulumiError(stack, err, project.Redact(stderr.String(), project.Backend(root)))
+		return nil, explainPulumiError(ctx, root, stack, err, stderr.String())
 	}
 	return text, nil
 }
@@ -193,13 +186,18 @@ func ReadOutputs(path string) (topology.Outputs, error) {
 	return outputs, nil
 }
 
+// missingDirectory matches Pulumi's error for a file:// backend whose directory does not exist.
+var missingDirectory = regexp.MustCompile(`unable to open .*no such file or directory`)
+
 // explainPulumiError converts a failure of the Pulumi CLI into an error that explains what to do.
-func explainPulumiError(stack string, err error, stderr string) error {
-	stderr = strings.TrimSpace(stderr)
-	if strings.Contains(stderr, "no stack named") {
-		return fmt.Errorf("%w: %q. If the stack is already deployed, change to the directory that contains its "+
-			"state, or set PULUMI_BACKEND_URL. To create a new cluster, run `warren up --stack %s`", ErrNoStack, stack,
-			stack)
+func explainPulumiError(ctx context.Context, root, stack string, err error, stderr string) error {
+	backend := project.Backend(ctx, root)
+	stderr = project.Redact(strings.TrimSpace(stderr), backend)
+	// The directory of the fallback backend does not exist before the first deployment.
+	isUnused := missingDirectory.MatchString(stderr) && project.UsesFallbackBackend(ctx, root)
+	if isUnused || strings.Contains(stderr, "no stack named") {
+		return fmt.Errorf("%w: %q in %s. %s. To create a new cluster, run `warren up --stack %[2]s`", ErrNoStack,
+			stack, project.DescribeBackend(backend), project.OtherBackendAdvice(ctx, root, stack))
 	}
 	if stderr == "" {
 		return fmt.Errorf("reading the outputs of stack %q: %w", stack, err)

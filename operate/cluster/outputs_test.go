@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/project"
+	"warren/test/pulumienv"
 	"warren/topology"
 )
 
@@ -28,11 +29,7 @@ func newProject(t *testing.T, script string) string {
 	require.NoError(t, os.MkdirAll(tools, 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(tools, "pulumi"), []byte("#!/bin/sh\n"+script), 0o700))
 	t.Setenv("PATH", filepath.Join(dir, "no-such-directory"))
-	for _, name := range []string{"PULUMI_BACKEND_URL", "PULUMI_CONFIG_PASSPHRASE",
-		"PULUMI_CONFIG_PASSPHRASE_FILE", "PULUMI_HOME"} {
-		t.Setenv(name, "")
-		require.NoError(t, os.Unsetenv(name))
-	}
+	pulumienv.Isolate(t)
 	return dir
 }
 
@@ -53,7 +50,7 @@ func TestOwnToolchainUsesOwnStateAndPassphrase(t *testing.T) {
 	dir := newProject(t, `echo "$PULUMI_BACKEND_URL $PULUMI_CONFIG_PASSPHRASE_FILE $PULUMI_HOME" >&2; exit 1`)
 	_, err := StackOutputs(t.Context(), dir, "dev", "")
 	warrenDir := filepath.Join(dir, ".warren")
-	assert.ErrorContains(t, err, "file://"+warrenDir+"/state "+warrenDir+"/passphrase "+warrenDir+"/pulumi")
+	assert.ErrorContains(t, err, "file://"+warrenDir+"/state "+warrenDir+"/passphrase "+os.Getenv("PULUMI_HOME"))
 }
 
 func TestEnvironmentOfTheUserComesFirst(t *testing.T) {
@@ -64,19 +61,11 @@ func TestEnvironmentOfTheUserComesFirst(t *testing.T) {
 	assert.ErrorContains(t, err, "s3://mine?[secret] ()")
 }
 
-// If pulumi is found on the PATH, Warren does not set PULUMI_BACKEND_URL, so pulumi keeps the backend that
-// it is configured with. The exception is a stack whose state is in the project's .warren/state directory.
-func TestPulumiOnPathKeepsItsOwnBackend(t *testing.T) {
-	dir := newProject(t, `echo "backend=[$PULUMI_BACKEND_URL]" >&2; exit 1`)
-	t.Setenv("PATH", filepath.Join(dir, ".warren", "tools"))
-	_, err := StackOutputs(t.Context(), dir, "dev", "")
-	assert.ErrorContains(t, err, "backend=[]")
-
-	stacks := filepath.Join(dir, ".warren", "state", ".pulumi", "stacks", "warren")
-	require.NoError(t, os.MkdirAll(stacks, 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(stacks, "dev.json"), nil, 0o600))
-	_, err = StackOutputs(t.Context(), dir, "dev", "")
-	assert.ErrorContains(t, err, "backend=[file://")
+func TestOutputsComeFromTheLoginAndTheQualifiedStack(t *testing.T) {
+	dir := newProject(t, `echo "$* [$PULUMI_BACKEND_URL$PULUMI_CONFIG_PASSPHRASE_FILE]" >&2; exit 1`)
+	pulumienv.LogIn(t, "https://pulumi.example.com")
+	_, err := StackOutputs(t.Context(), dir, "acme/dev", "")
+	assert.ErrorContains(t, err, "--stack acme/dev []")
 }
 
 func TestErrorsSayWhatToDo(t *testing.T) {
@@ -85,6 +74,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 		is              error
 	}{
 		{`echo "error: no stack named 'dev' found" >&2; exit 255`, "warren up --stack dev", ErrNoStack},
+		{`echo "error: unable to open bucket: no such file or directory" >&2; exit 1`, "pulumi login", ErrNoStack},
 		{`echo '{}'`, "warren up --stack dev", ErrNotUp},
 		{`echo "error: passphrase must be set with PULUMI_CONFIG_PASSPHRASE" >&2; exit 255`,
 			"set PULUMI_CONFIG_PASSPHRASE_FILE", nil},

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"warren/internal/project"
 	"warren/topology"
 )
 
@@ -69,7 +70,7 @@ func Renewal() Timer {
 
 // Environment describes how warren runs on this machine.
 type Environment struct {
-	// Stack is the name of the stack that the tasks act on.
+	// Stack is the name of the stack that the tasks act on. It may be qualified.
 	Stack string
 	// Program is the absolute path of the warren binary, and Project is the absolute path of the project
 	// directory.
@@ -85,7 +86,7 @@ type Environment struct {
 // projects in different directories can have the same name and the same stacks.
 func (e Environment) instance() string {
 	digest := sha256.Sum256([]byte(e.Project))
-	return fmt.Sprintf("%s-%x", e.Stack, digest[:4])
+	return fmt.Sprintf("%s-%x", project.ShortName(e.Stack), digest[:4])
 }
 
 // SecretsFile returns the path of an optional file with additional environment variables for the services.

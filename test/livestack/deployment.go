@@ -50,6 +50,9 @@ func Prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := isolatePulumi(ctx, filepath.Join(root, ".warren", "test-pulumi-home")); err != nil {
+		return err
+	}
 	if _, err := project.Activate(ctx, root); err != nil {
 		return err
 	}

@@ -3,7 +3,6 @@
 package livestack
 
 import (
-	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -48,19 +47,7 @@ func NewWorkstation(t *testing.T) Workstation {
 		require.NoError(t, os.Symlink(path, filepath.Join(w.Bin, name)))
 	}
 
-	// Link Pulumi's Docker provider plugin, which is already on this machine, into the new home directory, so
-	// that Pulumi does not download it.
-	home, err := os.UserHomeDir()
-	require.NoError(t, err)
-	pulumiHome := cmp.Or(os.Getenv("PULUMI_HOME"), filepath.Join(home, ".pulumi"))
-	plugins, err := filepath.Glob(filepath.Join(pulumiHome, "plugins", "resource-docker-*",
-		"pulumi-resource-docker"))
-	require.NoError(t, err)
-	for _, plugin := range plugins {
-		dir := filepath.Join(w.Home, ".pulumi", "plugins", filepath.Base(filepath.Dir(plugin)))
-		require.NoError(t, os.MkdirAll(dir, 0o700))
-		require.NoError(t, os.Symlink(plugin, filepath.Join(dir, filepath.Base(plugin))))
-	}
+	require.NoError(t, linkDockerPlugin(t.Context(), filepath.Join(w.Home, ".pulumi")))
 
 	w.Env = []string{
 		"PATH=" + w.Bin, "HOME=" + w.Home, "PULUMI_HOME=" + filepath.Join(w.Home, ".pulumi"),

@@ -1,0 +1,131 @@
+package deploy
+
+import (
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/project"
+	"warren/test/pulumienv"
+)
+
+// ownedVolume is a volume of a deployed cluster, as an engine lists it.
+const ownedVolume = `{"Name": "warren-dev-rabbit1-data", "Labels": {"warren.owner": "0123"}}`
+
+// newProjectWithRealPulumi creates a project for a user who has no login. Only `pulumi up` is faked, by a
+// command that needs the same stack and passphrase.
+func newProjectWithRealPulumi(t *testing.T) *testProject {
+	t.Helper()
+	cli := pulumienv.CLI(t)
+	p := newProject(t, emptyState)
+	p.write("infra/main.go", "")
+	pulumienv.Isolate(t)
+	p.fakePulumi(`[ "$1" != up ] || set -- config set --secret key value "${@:2:4}"
+exec '` + cli + `' --non-interactive "$@"`)
+	return p
+}
+
+// pulumi runs Pulumi as the user would, in a shell without the variables that Warren has set.
+func (p *testProject) pulumi(args ...string) string {
+	p.t.Helper()
+	p.t.Setenv(project.BackendVariable, "")
+	p.t.Setenv("PULUMI_CONFIG_PASSPHRASE_FILE", "")
+	command := exec.CommandContext(p.t.Context(), "pulumi", args...)
+	command.Dir = p.dir
+	command.Env = append(command.Environ(), "PULUMI_CONFIG_PASSPHRASE=mine")
+	output, err := command.CombinedOutput()
+	require.NoError(p.t, err, "%s", output)
+	return string(output)
+}
+
+func TestWarrenActsOnTheStackThatPulumiHasSelected(t *testing.T) {
+	p := newProjectWithRealPulumi(t)
+	p.pulumi("login", "file://./backend")
+	p.pulumi("stack", "init", "staging")
+	require.Equal(t, "staging", project.DefaultStack(t.Context(), p.dir))
+
+	s, output := p.open("organization/warren/staging")
+	require.ErrorIs(t, s.Up(t.Context()), project.ErrPassphrase)
+	assert.NoFileExists(t, p.file(".warren/passphrase"))
+
+	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "mine")
+	require.NoError(t, s.Up(t.Context()), output)
+	require.NoError(t, s.Down(t.Context()), output)
+	assert.NotContains(t, p.pulumi("stack", "ls"), "staging")
+	assert.Contains(t, p.pulumi("whoami", "--verbose"), "file://./backend")
+	assert.NoDirExists(t, p.file(".warren/state"))
+}
+
+func TestALaterLoginNeitherOrphansNorDuplicatesTheCluster(t *testing.T) {
+	p := newProjectWithRealPulumi(t)
+	output, err := p.up(Options{})
+	require.NoError(t, err, output)
+	assert.NoFileExists(t, filepath.Join(os.Getenv("PULUMI_HOME"), "credentials.json"))
+	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, ownedVolume))
+
+	p.pulumi("login", "file://"+t.TempDir())
+	fallback := "file://" + p.file(".warren/state")
+	s, _ := p.open("dev")
+	require.ErrorContains(t, s.Up(t.Context()), fallback)
+	require.ErrorContains(t, s.Down(t.Context()), fallback)
+
+	t.Log("an empty stack of the same name does not hide the cluster")
+	p.pulumi("stack", "init", "dev")
+	require.ErrorContains(t, s.Down(t.Context()), fallback)
+
+	t.Log("the advice works, although the stack file now has the salt of another passphrase")
+	require.Contains(t, p.read("Pulumi.dev.yaml"), "encryptionsalt")
+	t.Setenv(project.BackendVariable, fallback)
+	output, err = p.up(Options{})
+	require.NoError(t, err, output)
+}
+
+func TestDownOfAMissingStackNeedsProofThatTheClusterIsGone(t *testing.T) {
+	for wantErr, engine := range map[string]string{
+		"that another state created": startEngineWithVolumes(t, ownedVolume),
+		"may still exist":            "unix:///nosuch.sock",
+	} {
+		p := newProject(t, emptyState)
+		p.write("Pulumi.staging.yaml", `config: {warren:hosts: [{name: h1, engine: "`+engine+`"}]}`)
+		s, _ := p.open("staging")
+		assert.ErrorContains(t, s.Down(t.Context()), wantErr)
+
+		t.Setenv("DOCKER_HOST", engine)
+		s, _ = p.open("gone")
+		assert.ErrorContains(t, s.Down(t.Context()), wantErr)
+	}
+}
+
+func TestPulumiAlwaysGetsTheQualifiedName(t *testing.T) {
+	for _, reference := range []string{"acme/dev", "acme/warren/dev"} {
+		p := newProject(t, emptyState)
+		p.fakePulumi(`set -- "${@/#` + strings.ReplaceAll(reference, "/", `\/`) + `/dev}"`)
+		s, output := p.open(reference)
+		_, _, err := s.Save(t.Context())
+		require.NoError(t, err)
+		require.NoError(t, s.Down(t.Context()), output)
+		require.NoError(t, s.Up(t.Context()), output)
+		for call := range strings.Lines(p.calls()) {
+			assert.Contains(t, strings.Fields(call), reference)
+		}
+		assert.FileExists(t, p.file(".warren/stacks/dev/Pulumi.dev.yaml"))
+	}
+}
+
+func TestInitWithARelativeBackendAndANewHome(t *testing.T) {
+	p := newProjectWithRealPulumi(t)
+	t.Setenv("HOME", t.TempDir())
+	p.dir = t.TempDir()
+	_, err := Create(t.Context(), p.dir, "organization/prod", Choices{Backend: "file://./state"}, io.Discard)
+	require.NoError(t, err)
+	s, _ := p.open("organization/prod")
+	require.NoError(t, s.Init(t.Context()))
+	assert.FileExists(t, p.file("Pulumi.prod.yaml"))
+	assert.Contains(t, p.pulumi("stack", "--show-name"), "prod")
+}

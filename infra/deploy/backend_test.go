@@ -51,7 +51,9 @@ func TestWarrenActsOnTheStackThatPulumiHasSelected(t *testing.T) {
 	require.Equal(t, "staging", project.DefaultStack(t.Context(), p.dir))
 
 	s, output := p.open("organization/warren/staging")
-	require.ErrorIs(t, s.Up(t.Context()), project.ErrPassphrase)
+	err := s.Up(t.Context())
+	require.ErrorContains(t, err, "needs a passphrase")
+	assert.NotErrorIs(t, err, project.ErrPassphrase, "a restore would replace the secrets")
 	assert.NoFileExists(t, p.file(".warren/passphrase"))
 
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "mine")

@@ -138,24 +138,25 @@ func dataDir(ctx context.Context, root string) string {
 	return inGit
 }
 
-// ErrPassphrase means that Pulumi cannot decrypt a stack's secrets.
-var ErrPassphrase = errors.New("incorrect passphrase, or none is set")
+// ErrPassphrase means that the passphrase does not decrypt a stack's secrets.
+var ErrPassphrase = errors.New("incorrect passphrase")
 
 // PassphraseError returns an error with advice if Pulumi's output reports that a stack's passphrase is
 // wrong or missing. Otherwise it returns nil.
 func PassphraseError(stack, output string) error {
-	var detail string
+	const remedy = "set " + passphraseFileVariable + " or PULUMI_CONFIG_PASSPHRASE to the value that the " +
+		"stack was deployed with"
 	switch {
 	case strings.Contains(output, "passphrase must be set"):
-		detail = "For a new stack, choose a passphrase and keep it"
+		// This is not ErrPassphrase, which a restore takes to mean that the passphrase is lost.
+		return fmt.Errorf("stack %q needs a passphrase: %s. For a new stack, choose a passphrase and keep it",
+			stack, remedy)
 	case strings.Contains(output, "incorrect passphrase"):
-		detail = "If Warren generated the passphrase, unset both. If " + StackFile(stack) +
-			" has the encryptionsalt of an earlier stack and no secrets, remove that line"
-	default:
-		return nil
+		return fmt.Errorf("stack %q: %w: %s. If Warren generated the passphrase, unset both. If %s has the "+
+			"encryptionsalt of an earlier stack and no secrets, remove that line", stack, ErrPassphrase, remedy,
+			StackFile(stack))
 	}
-	return fmt.Errorf("stack %q: %w: set %s or PULUMI_CONFIG_PASSPHRASE to "+
-		"the value that the stack was deployed with. %s", stack, ErrPassphrase, passphraseFileVariable, detail)
+	return nil
 }
 
 // createPassphrase writes a random passphrase to a file. It never replaces a passphrase that a concurrent

@@ -96,7 +96,7 @@ func TestProjectCreatedByInit(t *testing.T) {
 	before := u.files()
 	u.withEnv("DOCKER_HOST=unix:///no/engine").mustFail("no Docker engine answers", "warren", "up")
 	u.withEnv("PULUMI_CONFIG_PASSPHRASE=wrong").
-		mustFail("incorrect passphrase, or none is set", "warren", "up")
+		mustFail("incorrect passphrase", "warren", "up")
 	assert.Equal(t, before, u.files())
 	u.edit(file, "warren:monitoring", "warren:monitorring")
 	u.mustFail(`did you mean "monitoring"`, "warren", "up")

@@ -194,7 +194,7 @@ func (o *options) stackCommand(
 // announceStack says which stack and backend a command acts on, because both can come from Pulumi's
 // settings instead of the command line.
 func (o *options) announceStack(cmd *cobra.Command) {
-	if root, err := project.Find("."); err == nil && o.outputsFile == "" {
+	if root, err := project.Find("."); err == nil && o.outputsFile == "" && !o.json {
 		backend := project.Backend(cmd.Context(), root)
 		cmd.PrintErrf("Using stack %s in %s.\n", o.stack, project.DescribeBackend(backend))
 	}

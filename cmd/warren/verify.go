@@ -164,6 +164,9 @@ func (v *verifyFlags) run(cmd *cobra.Command) error {
 func (v *verifyFlags) runAndPrint(
 	cmd *cobra.Command, verification func(topology.Outputs) (report.Run, error),
 ) error {
+	if len(v.urls) == 0 {
+		v.announceStack(cmd)
+	}
 	outputs, err := v.selectedOutputs(cmd.Context())
 	if err != nil {
 		return err

@@ -126,5 +126,6 @@ func TestRelativePathsAreResolved(t *testing.T) {
 	t.Chdir(root)
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE_FILE", "secret")
 	assert.Equal(t, filepath.Join(root, "secret"), activate(t, root)["PULUMI_CONFIG_PASSPHRASE_FILE"])
-	assert.Equal(t, "file:///p/state?metadata=skip", project.AbsoluteBackend("/p", "file://./state?metadata=skip"))
+	assert.Equal(t, "file:///p/state?metadata=skip",
+		project.AbsoluteBackend("/p", "file://./state?metadata=skip"))
 }

@@ -38,6 +38,7 @@ ALL_IMAGES := $(INTEGRATION_IMAGES) disktools:3 clocktools:1 keepalived:2.3 cele
 STACK_FILE := Pulumi.$(notdir $(or $(STACK),dev)).yaml
 heading = @printf '\n== %s\n' '$1'
 SHELL := $(if $(SUDO_UID),tools/sudo-shell,bash)
+# The make that comes with macOS ignores .SHELLFLAGS, so a recipe that relies on -e also sets it itself.
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 # Many tests measure time, so the goals must not run in parallel even with -j.
@@ -112,7 +113,7 @@ unit: ## run the unit tests, which do not need Docker
 .PHONY: examples
 examples: ## vet and test the examples
 	$(call heading,Examples)
-	@for module in examples/*/go.mod; do \
+	@set -e; for module in examples/*/go.mod; do \
 		go -C "$${module%/go.mod}" vet -tags cluster ./...; \
 		go -C "$${module%/go.mod}" test -vet=off ./...; \
 	done
@@ -121,7 +122,7 @@ examples: ## vet and test the examples
 lint: ## run gofmt, the project's own checks, and golangci-lint, which includes vet
 	$(call heading,Linters)
 	@tools/install lint
-	@files=$$(gofmt -l $$(git ls-files '*.go')); \
+	@set -e; files=$$(gofmt -l $$(git ls-files '*.go')); \
 		test -z "$$files" || { echo "These files are not formatted; run gofmt -w on them:" $$files >&2; exit 1; }
 	@go build -o .warren/tools/conventions ./tools/conventions
 	@go vet -tags cluster -vettool="$$PWD/.warren/tools/conventions" ./...
@@ -145,7 +146,13 @@ journey-images:
 
 .PHONY: test-integration
 test-integration: ## run the other required tests, which need root and some Debian packages
-	@$(MAKE) --no-print-directory --keep-going unit-strict cluster-tests
+	@$(MAKE) --no-print-directory --keep-going unit-strict vet-macos cluster-tests
+
+.PHONY: vet-macos
+vet-macos: ## check that all code and tests also compile for macOS
+	$(call heading,Vet for macOS)
+	@GOOS=darwin go vet -tags cluster ./...
+	@GOOS=darwin go -C clients vet -tags cluster ./...
 
 .PHONY: unit-strict
 unit-strict: tools ## run the unit tests in full, including those that need root or another program
@@ -189,7 +196,7 @@ test-images: ## install the tools and images that the long tests need
 .PHONY: release
 release: ## build archives, checksums and Debian packages into dist/; publishes nothing
 	@tools/install release
-	@VERSION=$$(sed -n 's/^var Version = "\(.*\)"$$/\1/p' internal/release/release.go | grep .); \
+	@set -e; VERSION=$$(sed -n 's/^var Version = "\(.*\)"$$/\1/p' internal/release/release.go | grep .); \
 		COMMIT_DATE=$$(TZ=UTC git log -1 --format=%cd --date=iso-strict-local); \
 		COMMIT_SECONDS=$$(git log -1 --format=%ct); \
 		export VERSION COMMIT_DATE COMMIT_SECONDS; \

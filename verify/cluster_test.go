@@ -74,8 +74,7 @@ func TestRemovedMessageIsAnError(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, found)
 		removed = message.MessageId
-		keep := func(context.Context) error { return nil }
-		return &fault.Injection{Description: "took a message", Undo: keep}, nil
+		return &fault.Injection{Description: "took a message"}, nil
 	}
 	run, err := Run(t.Context(), livetest.Open(t).Outputs(), Options{
 		Faults:   []fault.Fault{{Name: "message-removed", Inject: remove}},

@@ -122,6 +122,9 @@ func (o Options) Validate() error {
 	if o.Overlap != nil && (len(o.Faults) > 0 || o.Set != Basic || o.Random > 0) {
 		reject("overlap chooses its own faults: do not select any others")
 	}
+	if o.Overlap != nil {
+		problems = append(problems, checkNotNegative("overlap", *o.Overlap))
+	}
 	if o.Shrink && o.Overlap == nil {
 		reject("shrink requires overlap, because it reduces a failing plan of overlapping faults")
 	}

@@ -28,6 +28,7 @@ command heals the cluster before it exits.`,
   warren soak --for 1h --seed 7`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			v.settings.Overlap = &v.overlap // Unlike in `warren verify`, -1 is not valid.
 			settings, err := v.verifyOptions(cmd)
 			if err != nil {
 				return err

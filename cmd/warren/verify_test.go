@@ -86,6 +86,7 @@ func TestSoakRejectsInvalidFlags(t *testing.T) {
 	for wantErr, args := range map[string][]string{
 		"--rate 0":                      {"--rate", "0"},
 		"rate NaN":                      {"--rate", "NaN"},
+		"overlap -1":                    {"--overlap", "-1"},
 		"size -1":                       {"--size", "-1"},
 		`there is no workload "streem"`: {"--workload", "streem"},
 	} {

@@ -35,7 +35,7 @@ type Injection struct {
 	Description string
 	// Nodes lists the nodes that were chosen as victims, for Fault.Check. It may be empty.
 	Nodes []topology.NodeOutput
-	// Undo reverts the fault. It is called by Heal.
+	// Undo reverts the fault. It is called by Heal, and may be nil if there is nothing to revert.
 	Undo func(context.Context) error
 	// HealingNote records anything found during healing that belongs in the report. It is usually empty.
 	HealingNote string
@@ -47,6 +47,9 @@ func (i *Injection) String() string { return i.Description }
 // recovered by then. Heal can be called more than once. Pass a context that is not canceled by an
 // interrupt.
 func (i *Injection) Heal(ctx context.Context) error {
+	if i.Undo == nil {
+		return nil
+	}
 	if err := i.Undo(ctx); err != nil {
 		return fmt.Errorf("undoing %q: %w", i.Description, err)
 	}
@@ -134,7 +137,7 @@ func (i *Injection) apply(
 }
 
 func doNothing(context.Context, *cluster.Cluster, Target) (*Injection, error) {
-	return &Injection{Description: "did nothing", Undo: func(context.Context) error { return nil }}, nil
+	return &Injection{Description: "did nothing"}, nil
 }
 
 // checkServing returns nil if a node serves AMQP clients.

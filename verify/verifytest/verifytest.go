@@ -2,6 +2,7 @@
 package verifytest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -60,13 +61,13 @@ func Run(t *testing.T, outputs topology.Outputs, opts verify.Options) {
 			single.Set = verify.Basic
 			single.Faults = []fault.Fault{f}
 			run, err := verify.Run(ctx, outputs, single)
+			opts.Speed = cmp.Or(opts.Speed, run.Speed) // The other subtests do not measure the machine again.
 			if errors.Is(err, verify.ErrUnavailable) && opts.Set == verify.All {
 				t.Skip(err)
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
-			opts.Speed = run.Speed // The other subtests do not have to measure the machine again.
 		})
 	}
 }

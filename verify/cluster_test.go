@@ -26,7 +26,7 @@ func TestExampleModule(t *testing.T) {
 	// This stack is never deployed. The example's cluster takes its name, so it is removed whatever happens.
 	s := livestack.New(t, nil)
 	args, err := json.Marshal(map[string]any{"Name": s.Cluster, "Settings": map[string]any{
-		"Image": "warren/rabbitmq:4.3", "HAProxyImage": "warren/haproxy:3.2",
+		"Image": topology.LocalImage, "HAProxyImage": topology.LocalHAProxyImage,
 		"Ports": livestack.FreePorts(t),
 	}})
 	require.NoError(t, err)

@@ -61,10 +61,24 @@ func pullOnHost(
 				problems = append(problems, err.Error())
 			}
 		default:
-			problems = append(problems, fmt.Sprintf("%s: %v", image.setting, err))
+			problems = append(problems, fmt.Sprintf("%s: %v%s", image.setting, err, localImageAdvice(image)))
 		}
 	}
 	return problems
+}
+
+// localImageAdvice returns a line that names the substitute for one of the default images, and an empty
+// string for any other image.
+func localImageAdvice(image configuredImage) string {
+	for _, local := range []string{
+		topology.LocalImage, topology.LocalHAProxyImage,
+		topology.LocalPrometheusImage, topology.LocalAlertmanagerImage,
+	} {
+		if topology.OfficialEquivalent(local) == image.reference {
+			return fmt.Sprintf("\n    For a new stack without a registry, set %s to %s", image.setting, local)
+		}
+	}
+	return ""
 }
 
 // tagOfficialImage provides one of Warren's own images in the way that images/build tries first: it pulls

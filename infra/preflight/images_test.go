@@ -52,6 +52,14 @@ func TestALocalImageIsATagOfTheOfficialImage(t *testing.T) {
 	assert.Equal(t, []string{"docker.io/" + topology.LocalImage}, tags)
 }
 
+func TestAStackWithTheDefaultImagesIsToldWhatToSetWithoutARegistry(t *testing.T) {
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{})
+	require.NoError(t, err)
+	docker := &enginetest.Fake{MissingImages: map[string]error{topology.OfficialImage: errors.New("dial tcp")}}
+	err = PullImages(t.Context(), docker.Group(), cluster, func(string) {})
+	assert.ErrorContains(t, err, "set warren:image to "+topology.LocalImage)
+}
+
 func TestEachImageThatCannotBePulledIsReportedOnce(t *testing.T) {
 	config := topology.Config{Image: "rabbitmq:4.3", HAProxyImage: topology.LocalHAProxyImage, Hosts: threeHosts()}
 	cluster, err := stackconfig.New(enginetest.Stack, config)

@@ -64,7 +64,8 @@ func findTests(ctx context.Context, root string) ([]clusterTest, error) {
 	}
 	var tests []clusterTest
 	for _, file := range files {
-		if !strings.HasSuffix(file, "_test.go") {
+		// The examples are separate modules. Tests in this module run them.
+		if !strings.HasSuffix(file, "_test.go") || strings.HasPrefix(file, "examples/") {
 			continue
 		}
 		source, err := os.ReadFile(filepath.Join(root, file))

@@ -51,6 +51,9 @@ func TestTheRepositorysTestsAreFound(t *testing.T) {
 	tests, err := findTests(t.Context(), "../..")
 	require.NoError(t, err)
 	assert.Greater(t, len(tests), 100)
+	for _, test := range tests {
+		assert.NotRegexp(t, "^examples/", test.file, "the runner cannot compile the tests of an example")
+	}
 }
 
 // The Makefile must list every image that images/build can build. On a new machine, only the listed images

@@ -59,7 +59,7 @@ prerequisites:
 # images needs root, which the user should find out at once.
 .PHONY: stack-images
 stack-images:
-	@for image in $$(sed -n 's|^[^#]*: warren/\([^ ]*\).*|\1|p' $(STACK_FILE) 2>/dev/null); do \
+	@set -e; for image in $$(sed -n 's|^[^#]*: warren/\([^ ]*\).*|\1|p' $(STACK_FILE) 2>/dev/null); do \
 		docker image inspect "warren/$$image" >/dev/null 2>&1 || images/build "$$image"; \
 	done
 
@@ -133,7 +133,7 @@ lint: ## run gofmt, the project's own checks, and golangci-lint, which includes 
 # With --keep-going, a step that fails does not hide the results of the later steps.
 .PHONY: test
 test: journey-images ## run the unit tests, the linters and one journey on a real cluster
-	@$(MAKE) --no-print-directory --keep-going --assume-old=journey-images unit examples lint journey
+	@$(MAKE) --no-print-directory --keep-going --assume-old=journey-images tools unit examples lint journey
 
 .PHONY: journey
 journey: journey-images tools ## deploy, verify, restart, back up, restore and destroy a temporary cluster
@@ -155,7 +155,7 @@ vet-macos: ## check that all code and tests also compile for macOS
 	@GOOS=darwin go -C clients vet -tags cluster ./...
 
 .PHONY: unit-strict
-unit-strict: tools ## run the unit tests in full, including those that need root or another program
+unit-strict: tools tools ## run the unit tests in full, including those that need root or another program
 	$(call heading,All unit tests)
 	@WARREN_TEST_STRICT=1 go test -vet=off ./...
 	@go -C clients test -vet=off ./...

@@ -17,11 +17,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/livestack"
+	"warren/topology"
 	"warren/verify/traffic"
 )
 
-// queue is the quorum queue that testdata/app.yaml declares.
-const queue = "journey"
+// queue is the sample application's quorum queue. It holds 10,000 messages, which is enough for a quarter of
+// an hour at the default rate of `warren produce`.
+const queue = topology.DefaultQueue
 
 // consumeTimeout ends the wait for messages that were lost. Consuming all messages takes a few seconds.
 const consumeTimeout = 2 * time.Minute
@@ -33,8 +35,6 @@ const consumeTimeout = 2 * time.Minute
 //cluster:alone
 func TestJourney(t *testing.T) {
 	stack := livestack.New(t, nil)
-	definitions, err := filepath.Abs("testdata/app.yaml")
-	require.NoError(t, err)
 	archive := filepath.Join(t.TempDir(), "journey.warren")
 	key := filepath.Join(t.TempDir(), "backup.key")
 	var confirmed int
@@ -47,7 +47,6 @@ func TestJourney(t *testing.T) {
 	}
 	step("deploy", func(_ *testing.T, u user) {
 		u.run("up")
-		u.run("declare", definitions)
 	})
 	step("verify", func(t *testing.T, u user) {
 		u.run("verify", "--report", t.TempDir())
@@ -60,7 +59,7 @@ func TestJourney(t *testing.T) {
 		for _, id := range u.stack.NodeIDs() {
 			assert.NotContains(t, oldContainers, id, "every node must have been restarted")
 		}
-		assert.Positive(t, summary.Reconnects+summary.Moves, "the producer must have noticed the restart")
+		assert.Positive(t, summary.Reconnects, "the producer must have noticed the restart")
 		confirmed = int(summary.Confirmed)
 		require.Positive(t, confirmed)
 	})
@@ -104,7 +103,7 @@ func (u user) run(args ...string) {
 func (u user) produceDuring(do func()) *traffic.Summary {
 	u.t.Helper()
 	var output bytes.Buffer
-	producer := u.command("produce", "--queue", queue, "--count", "0", "--rate", "25", "--json")
+	producer := u.command("produce", "--queue", queue, "--count", "0", "--affinity=false", "--json")
 	producer.Stdout = &output
 	require.NoError(u.t, producer.Start())
 	// If do fails, the end of the test kills the producer, whose remaining output must not outlive the test.

@@ -11,7 +11,7 @@ import (
 // strictVariable is the environment variable that turns the skips into failures.
 const strictVariable = "WARREN_TEST_STRICT"
 
-// Program returns the path of a program on the PATH. The program must also be listed in tools/prerequisites.
+// Program returns the path of a program on the PATH. List its Debian package in tools/prerequisites.
 func Program(t testing.TB, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)

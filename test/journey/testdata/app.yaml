@@ -1,2 +1,0 @@
-queues:
-  - {name: journey, type: quorum}

@@ -89,7 +89,7 @@ up: stack-images tools bin/warren ## create or update the cluster and its queues
 
 .PHONY: down
 down: tools bin/warren ## delete the cluster with all its messages
-	@bin/warren down $(or $(STACK_FLAG),--yes) $(call flag,LOST,--lost)
+	@bin/warren down $(STACK_FLAG) $(call flag,LOST,--lost)
 
 .PHONY: verify
 verify: bin/warren ## check that the running cluster survives a stopped, a killed and a partitioned node

@@ -69,5 +69,5 @@ func TestMakeFollowsTheSelectedStack(t *testing.T) {
 	output, err := runShell(t, "..", "make -n images up verify soak bench down")
 	require.NoError(t, err, output)
 	assert.NotContains(t, output, "--stack")
-	assert.Contains(t, output, "warren down --yes")
+	assert.NotContains(t, output, "--yes")
 }

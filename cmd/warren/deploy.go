@@ -102,14 +102,13 @@ func addDeploymentFlags(cmd *cobra.Command, flags *deploy.Options) {
 
 func newDown(opts *options) *cobra.Command {
 	var flags deploy.Options
-	var yes bool
 	cmd := opts.stackCommand(&flags, &cobra.Command{
 		Use:   "down [flags] [-- PULUMI_FLAG...]",
 		Short: "Delete the cluster and all its messages",
 		Long: `Delete the cluster, all its messages and the stack's Pulumi state. Pulumi.<stack>.yaml is kept.
 
 Stacks are protected from deletion unless warren:protect is set to false. If the project has several
-stacks, name the stack with --stack, or confirm the selected stack at the prompt or with --yes.
+stacks, name the stack with --stack, or confirm the selected stack at the prompt.
 
 The command fails if the cluster exists but is not recorded in the current Pulumi backend.
 
@@ -120,7 +119,7 @@ Arguments after "--" are passed to Pulumi.`,
   # Remove the state of a stack whose containers and volumes no longer exist
   warren down --stack staging --lost`,
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
-		if err := opts.confirmStackToDelete(cmd, yes); err != nil {
+		if err := opts.confirmStackToDelete(cmd, s.OtherStacks); err != nil {
 			return err
 		}
 		err := s.Down(cmd.Context())
@@ -135,8 +134,6 @@ Arguments after "--" are passed to Pulumi.`,
 	})
 	cmd.Flags().BoolVar(&flags.Lost, "lost", false,
 		"confirm that all of the stack's containers and volumes are lost, and remove its state")
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false,
-		"delete the selected stack without asking, unless it is protected")
 	return cmd
 }
 
@@ -222,20 +219,23 @@ func (o *options) checkStackSelection(cmd *cobra.Command, args []string) error {
 // confirmStackToDelete returns an error unless it is certain which stack `warren down` is meant to delete. A
 // default is not enough if the project has other stacks, because the selection may have been made long
 // ago, or in another terminal.
-func (o *options) confirmStackToDelete(cmd *cobra.Command, yes bool) error {
-	root, err := project.Find(".")
+func (o *options) confirmStackToDelete(
+	cmd *cobra.Command, otherStacks func(context.Context) ([]string, error),
+) error {
+	if cmd.Flags().Changed("stack") {
+		return nil
+	}
+	others, err := otherStacks(cmd.Context())
 	if err != nil {
 		return err
 	}
-	others := slices.DeleteFunc(project.Stacks(root), func(name string) bool {
-		return name == project.ShortName(o.stack)
-	})
-	if yes || cmd.Flags().Changed("stack") || len(others) == 0 {
+	if len(others) == 0 {
 		return nil
 	}
 	if !terminal.Is(cmd.InOrStdin()) {
 		return fmt.Errorf("nothing was deleted, because the project has several stacks. To delete the current "+
-			"stack, %s, with all its messages, run `warren down --stack %[1]s`", o.stack)
+			"stack, %s, with all its messages, run `warren down --stack %[1]s`, or in a clone "+
+			"`make down STACK=%[1]s`", o.stack)
 	}
 	return confirm(cmd, false, fmt.Sprintf("This deletes stack %s with all its messages.", o.stack))
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"io"
 	"os"
 	"strings"
@@ -47,23 +48,24 @@ func TestMistakenStackSelectionIsRejected(t *testing.T) {
 func TestDownDoesNotGuessBetweenStacks(t *testing.T) {
 	pulumienv.Isolate(t)
 	t.Chdir(t.TempDir())
+	var others []string
 	confirmDown := func(args ...string) error {
 		cmd := &cobra.Command{}
 		cmd.SetIn(strings.NewReader("y\n"))
 		var opts options
 		cmd.Flags().StringVar(&opts.stack, "stack", defaultStack(), "")
-		yes := cmd.Flags().Bool("yes", false, "")
 		require.NoError(t, cmd.ParseFlags(args))
-		return opts.confirmStackToDelete(cmd, *yes)
+		return opts.confirmStackToDelete(cmd, func(context.Context) ([]string, error) { return others, nil })
 	}
 	require.NoError(t, os.WriteFile("Pulumi.yaml", nil, 0o600))
 	require.NoError(t, os.WriteFile("Pulumi.dev.yaml", nil, 0o600))
 	assert.NoError(t, confirmDown(), "there is only one stack")
 
 	require.NoError(t, os.WriteFile("Pulumi.staging.yaml", nil, 0o600))
+	assert.NoError(t, confirmDown(), "a stack file alone is not a stack")
+	others = []string{"staging"}
 	assert.ErrorContains(t, confirmDown(), "`warren down --stack dev`")
 	t.Setenv("PULUMI_STACK", "staging")
 	assert.ErrorContains(t, confirmDown(), "`warren down --stack staging`")
 	assert.NoError(t, confirmDown("--stack", "dev"))
-	assert.NoError(t, confirmDown("--yes"))
 }

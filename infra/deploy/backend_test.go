@@ -51,10 +51,7 @@ func TestWarrenActsOnTheStackThatPulumiHasSelected(t *testing.T) {
 	require.Equal(t, "staging", project.DefaultStack(t.Context(), p.dir))
 
 	s, output := p.open("organization/warren/staging")
-	err := s.Up(t.Context())
-	require.ErrorContains(t, err, "needs a passphrase")
-	assert.NotErrorIs(t, err, project.ErrPassphrase, "a restore would replace the secrets")
-	assert.NoFileExists(t, p.file(".warren/passphrase"))
+	require.ErrorContains(t, s.Up(t.Context()), "PULUMI_CONFIG_PASSPHRASE to the value")
 
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "mine")
 	require.NoError(t, s.Up(t.Context()), output)
@@ -62,6 +59,21 @@ func TestWarrenActsOnTheStackThatPulumiHasSelected(t *testing.T) {
 	assert.NotContains(t, p.pulumi("stack", "ls"), "staging")
 	assert.Contains(t, p.pulumi("whoami", "--verbose"), "file://./backend")
 	assert.NoDirExists(t, p.file(".warren/state"))
+}
+
+func TestAUserWithALoginNeedsNoPassphraseForANewStack(t *testing.T) {
+	p := newProjectWithRealPulumi(t)
+	p.pulumi("login", "file://./backend")
+	s, output := p.open("staging")
+	require.NoError(t, s.Up(t.Context()), output)
+	others, err := s.OtherStacks(t.Context())
+	require.NoError(t, err)
+	assert.Empty(t, others)
+
+	p.pulumi("stack", "init", "prod")
+	others, err = s.OtherStacks(t.Context())
+	require.NoError(t, err)
+	assert.Equal(t, []string{"prod"}, others)
 }
 
 func TestALaterLoginNeitherOrphansNorDuplicatesTheCluster(t *testing.T) {

@@ -12,6 +12,7 @@ package deploy
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -150,6 +151,25 @@ func Open(ctx context.Context, dir, reference string, opts Options) (*Stack, err
 
 // Backend describes where the stack's state is stored, for use in messages.
 func (s *Stack) Backend() string { return project.DescribeBackend(s.backend) }
+
+// OtherStacks returns the names of the project's other stacks in the backend.
+func (s *Stack) OtherStacks(ctx context.Context) ([]string, error) {
+	output, err := s.pulumi(ctx, s.root, nil, "stack", "ls", "--json")
+	if err != nil {
+		return nil, err
+	}
+	var stacks []struct{ Name string }
+	if err := json.Unmarshal(output, &stacks); err != nil {
+		return nil, fmt.Errorf("reading Pulumi's list of stacks: %w", err)
+	}
+	var others []string
+	for _, stack := range stacks {
+		if project.ShortName(stack.Name) != s.name {
+			others = append(others, stack.Name)
+		}
+	}
+	return others, nil
+}
 
 // Init selects the stack in Pulumi. If the stack does not exist, Init creates it without resources.
 func (s *Stack) Init(ctx context.Context) error {

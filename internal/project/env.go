@@ -78,17 +78,16 @@ func Env(ctx context.Context, root string) map[string]string {
 }
 
 // generatedPassphrase returns the path of the passphrase that Warren generates, or "" if it does not apply.
-// It only applies to a backend that Warren has set up, which is the fallback backend or the backend of a
-// project from `warren init`. The stacks in any other backend have the user's passphrase or secrets provider.
+// It lets `make up` and `warren up` work without questions for a user who has set no passphrase. Pulumi ignores
+// it for a stack with another secrets provider, and rejects it for a stack with another passphrase.
 func generatedPassphrase(ctx context.Context, root string) string {
 	if _, set := os.LookupEnv("PULUMI_CONFIG_PASSPHRASE"); set || os.Getenv(passphraseFileVariable) != "" {
 		return ""
 	}
-	file := Read(root)
-	if file.IsStandalone() && file.Backend.URL != "" || UsesFallbackBackend(ctx, root) {
-		return filepath.Join(dataDir(ctx, root), "passphrase")
+	if Read(root).HasCustomProgram() && !UsesFallbackBackend(ctx, root) {
+		return "" // Warren does not create the stacks of such a project.
 	}
-	return ""
+	return filepath.Join(dataDir(ctx, root), "passphrase")
 }
 
 // Activate sets the variables of [Env] in the environment of this process, and returns the variables that

@@ -89,10 +89,9 @@ func TestALoginIsNotOverridden(t *testing.T) {
 	require.NoError(t, os.MkdirAll(project.ToolsDir(root), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(project.ToolsDir(root), "pulumi"), nil, 0o700))
 	env := activate(t, root)
-	for _, name := range []string{"PULUMI_HOME", "PULUMI_BACKEND_URL", "PULUMI_CONFIG_PASSPHRASE_FILE"} {
+	for _, name := range []string{"PULUMI_HOME", "PULUMI_BACKEND_URL"} {
 		assert.NotContains(t, env, name)
 	}
-	assert.NoFileExists(t, filepath.Join(root, ".warren/passphrase"))
 }
 
 func TestBackendHasPulumisPrecedence(t *testing.T) {

@@ -160,7 +160,7 @@ func (b *Bench) newScratch(ctx context.Context, settings ...string) (*scratchSta
 	s := &scratchStack{root: root, settings: settings, logPath: filepath.Join(b.ReportDir, deployLog)}
 	b.scratch = s
 	// Start with Down, because a killed run may have left the stack behind.
-	err = s.runSteps(ctx, (*deploy.Stack).Down, (*deploy.Stack).Init)
+	err = s.runSteps(ctx, (*deploy.Stack).Down)
 	if err != nil {
 		return nil, err
 	}

@@ -46,7 +46,7 @@ func (s *LiveState) CheckData(cluster *topology.Cluster) error {
 
 	isRunning := func(name string) bool { return s.node(topology.Node{Name: name}).Running() }
 	if len(moving) > 1 && slices.ContainsFunc(moving, isRunning) {
-		problems = append(problems, fmt.Sprintf("%s cannot move to other hosts in the same deployment, because the "+
+		problems = append(problems, fmt.Sprintf("%s cannot move to other hosts in one deployment, because the "+
 			"first node to move would look for the others at their new addresses, and could hang while it boots. "+
 			"Move one node in each deployment", strings.Join(moving, " and ")))
 	}

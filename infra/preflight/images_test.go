@@ -61,7 +61,9 @@ func TestAStackWithTheDefaultImagesIsToldWhatToSetWithoutARegistry(t *testing.T)
 }
 
 func TestEachImageThatCannotBePulledIsReportedOnce(t *testing.T) {
-	config := topology.Config{Image: "rabbitmq:4.3", HAProxyImage: topology.LocalHAProxyImage, Hosts: threeHosts()}
+	config := topology.Config{
+		Image: "rabbitmq:4.3", HAProxyImage: topology.LocalHAProxyImage, Hosts: threeHosts(),
+	}
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
 	docker := &enginetest.Fake{MissingImages: map[string]error{

@@ -18,6 +18,7 @@ import (
 	"warren/operate/prometheus"
 	"warren/test/livestack"
 	"warren/test/livetest"
+	"warren/test/needs"
 	"warren/topology"
 	"warren/topology/monitoring"
 	"warren/verify/fault"
@@ -29,7 +30,7 @@ import (
 //cluster:long
 func TestThePageShowsAKilledLeader(t *testing.T) {
 	// Check that Chromium is available before spending time on a deployment.
-	findChromium(t)
+	needs.Program(t, "chromium")
 	s := livestack.New(t, map[string]any{"warren:monitoring": true})
 	outputs := s.MustUp()
 	c := livetest.Connect(t, outputs)

@@ -21,12 +21,12 @@ type Commands struct {
 }
 
 // RunExternal is like [Run] for any RabbitMQ cluster, even one that Warren did not deploy. It runs a single
-// scenario, whose fault is given by commands, and ignores the options that select faults. Of the outputs, it
-// needs only AMQPURLs, with one URL for each node, and CACertificate if this machine does not trust the CA.
+// scenario, whose fault is given by commands. Of the outputs, it needs only AMQPURLs, with one URL for each
+// node, and CACertificate if this machine does not trust the CA.
 func RunExternal(
 	ctx context.Context, outputs topology.Outputs, commands Commands, opts Options,
 ) (report.Run, error) {
-	if err := opts.Validate(); err != nil {
+	if err := errors.Join(opts.Validate(), validateExternal(commands, opts)); err != nil {
 		return report.Run{}, err
 	}
 	opts = opts.withDefaults()
@@ -53,6 +53,21 @@ func RunExternal(
 	scenarios := []scenario.Scenario{scenario.Single(f, max(opts.Duration, minCommandHold))}
 	run, err := suite.RunAll(ctx, slices.Values(scenarios))
 	return run, conclude(ctx, run, err)
+}
+
+// validateExternal rejects whatever [RunExternal] would otherwise leave undone.
+func validateExternal(commands Commands, opts Options) error {
+	var errs []error
+	if (commands.Inject == "") != (commands.Heal == "") {
+		errs = append(errs, errors.New("a fault needs both an Inject and a Heal command"))
+	}
+	if opts.Alerts {
+		errs = append(errs, errors.New("an external run cannot check alerts: use Run"))
+	}
+	if opts.Set != Basic || len(opts.Faults) > 0 || opts.Random > 0 || opts.Overlap != nil {
+		errs = append(errs, errors.New("an external run cannot select faults: use Run"))
+	}
+	return errors.Join(errs...)
 }
 
 // newRemoteRig returns the traffic that the options describe, for a cluster that is only reached over AMQP.

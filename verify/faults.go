@@ -66,7 +66,7 @@ func (o Options) prepareScenarios(ctx context.Context, rig scenario.ClusterRig) 
 	case errors.Is(err, fault.ErrAvailabilityUnknown):
 		return nil, err
 	case err != nil && o.Set != All:
-		return nil, fmt.Errorf("%w, so select others:\n%w", ErrUnavailable, err)
+		return nil, fmt.Errorf("%w, so select others with --fault or Options.Faults:\n%w", ErrUnavailable, err)
 	case o.Random > 0:
 		return []scenario.Scenario{scenario.Random(available, o.Random, o.Seed, o.Duration)}, nil
 	}

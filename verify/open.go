@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"warren/internal/disruption"
 	"warren/internal/engine"
@@ -69,7 +70,8 @@ func prepareCluster(ctx context.Context, c *cluster.Cluster, log progress.Func) 
 // checkOutputsAreCurrent compares the outputs with the labels of the stack's containers. Outputs that were
 // saved to a file can outlive the stack, or the time in which it was unprotected.
 func checkOutputsAreCurrent(ctx context.Context, c *cluster.Cluster) error {
-	return parallel.Each(c.Engines(), func(docker *engine.Client) error {
+	var hasReconcileJob atomic.Bool
+	err := parallel.Each(c.Engines(), func(docker *engine.Client) error {
 		containers, err := docker.Containers(ctx, engine.OfStack(c.Stack()))
 		if err != nil {
 			return fmt.Errorf("listing the containers of stack %s: %w", c.Stack(), err)
@@ -79,6 +81,9 @@ func checkOutputsAreCurrent(ctx context.Context, c *cluster.Cluster) error {
 			labels := container.Labels
 			if labels[topology.LabelProtected] == "true" {
 				return fmt.Errorf("%w: stack %s is %w, so nothing was changed", errStaleOutputs, c.Stack(), ErrProtected)
+			}
+			if labels[topology.LabelRole] == topology.RoleReconcileJob {
+				hasReconcileJob.Store(true)
 			}
 			if labels[topology.LabelRole] == topology.RoleNode && labels[topology.LabelOwner] == c.Outputs().Owner {
 				deployed[labels[topology.LabelNode]] = true
@@ -92,4 +97,12 @@ func checkOutputsAreCurrent(ctx context.Context, c *cluster.Cluster) error {
 		}
 		return nil
 	})
+	if err != nil {
+		return err
+	}
+	if !hasReconcileJob.Load() {
+		return fmt.Errorf("%w: the container of the reconcile job, which records whether stack %s is protected, "+
+			"is missing. Deploy the stack, and read its outputs again", errStaleOutputs, c.Stack())
+	}
+	return nil
 }

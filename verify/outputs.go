@@ -3,6 +3,7 @@ package verify
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 
@@ -13,7 +14,13 @@ import (
 )
 
 // DecodeOutputs reads what `pulumi stack output --json --show-secrets` prints.
-func DecodeOutputs(r io.Reader) (topology.Outputs, error) { return cluster.DecodeOutputs(r) }
+func DecodeOutputs(r io.Reader) (topology.Outputs, error) {
+	outputs, err := cluster.DecodeOutputs(r)
+	if errors.Is(err, cluster.ErrOnlyURLs) {
+		return outputs, nil // These are enough for RunExternal, and Run reports what they lack.
+	}
+	return outputs, err
+}
 
 // AutomationOutputs converts the stack outputs that Pulumi's Automation API returns. A Pulumi program of your
 // own must export every element of the cluster's Outputs under its name.

@@ -152,16 +152,28 @@ func TestIncompleteOutputsAreRefused(t *testing.T) {
 }
 
 func TestStaleOutputsAreRecognized(t *testing.T) {
-	check := func(label, value string) error {
-		engine := &enginetest.Fake{Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
-		engine.Containers[0].Labels[label] = value
+	const node, job = 0, 3 // These are indexes of containers.
+	check := func(container int, label, value string) error {
+		engine := &enginetest.Fake{Containers: enginetest.Nodes("healthy", "healthy", "healthy", "healthy")}
+		engine.Containers[job].Labels[topology.LabelRole] = topology.RoleReconcileJob
+		engine.Containers[container].Labels[label] = value
 		engine.Start(t)
 		return checkOutputsAreCurrent(t.Context(), enginetest.Open(t, topology.Config{}))
 	}
-	assert.NoError(t, check(topology.LabelGeneration, "2"))
-	assert.ErrorIs(t, check(topology.LabelProtected, "true"), ErrProtected)
-	assert.ErrorIs(t, check(topology.LabelOwner, "another state"), errStaleOutputs)
-	assert.ErrorIs(t, check(topology.LabelStack, "another stack"), errStaleOutputs)
+	assert.NoError(t, check(node, topology.LabelGeneration, "2"))
+	assert.ErrorIs(t, check(job, topology.LabelProtected, "true"), ErrProtected)
+	assert.ErrorContains(t, check(job, topology.LabelStack, "another stack"), "reconcile job")
+	assert.ErrorIs(t, check(node, topology.LabelOwner, "another state"), errStaleOutputs)
+	assert.ErrorIs(t, check(node, topology.LabelStack, "another stack"), errStaleOutputs)
+}
+
+func TestAnExternalRunRefusesWhatItCannotCheck(t *testing.T) {
+	outputs, err := DecodeOutputs(strings.NewReader(`{"amqpUrls": ["amqp://127.0.0.1:1"]}`))
+	require.NoError(t, err)
+	_, err = RunExternal(t.Context(), outputs, Commands{Inject: "true"}, Options{Alerts: true, Set: All})
+	for _, want := range []string{"both an Inject and a Heal", "check alerts", "select faults"} {
+		assert.ErrorContains(t, err, want)
+	}
 }
 
 func TestOnlyAPassedRunHasNoError(t *testing.T) {

@@ -18,14 +18,17 @@ func Context(parent context.Context) (context.Context, context.CancelFunc) {
 		signals = append(signals, syscall.SIGHUP)
 	}
 	ctx, stop := signal.NotifyContext(parent, signals...)
-	context.AfterFunc(ctx, func() {
+	keepSignals := context.AfterFunc(ctx, func() {
 		// Ignore the signals that would kill the process during its cleanup when the terminal is closed. A
 		// closing terminal sends SIGHUP twice. It also kills any process that reads this command's output, such
 		// as tee, so the next write causes SIGPIPE.
 		signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE)
 		stop()
 	})
-	return ctx, stop
+	return ctx, func() {
+		keepSignals() // A test process may go on to create another context.
+		stop()
+	}
 }
 
 // PrintNoticeOnCancel arranges for a notice to be printed to out when ctx is canceled. The notice says that

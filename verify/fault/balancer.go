@@ -12,6 +12,7 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/topology"
 )
 
 // haproxyContainer returns the name of the load balancer's container.
@@ -21,12 +22,13 @@ func haproxyContainer(c *cluster.Cluster) string { return c.Outputs().LoadBalanc
 // another node takes their place. The traffic alone cannot show this, because its clients may have been
 // connected to other nodes all along, and because they reconnect until they reach a node that works.
 func checkRoutedAround(ctx context.Context, c *cluster.Cluster, injection *Injection) error {
-	hasAlternative := false
+	hasMajority := 2*len(injection.Nodes) < len(c.Nodes())
 	for _, balancer := range c.LoadBalancers() {
 		servers, err := c.ServersOf(ctx, balancer)
 		if err != nil {
 			return err
 		}
+		hasAlternative := false
 		for _, node := range c.Nodes() {
 			isOffered := slices.ContainsFunc(servers, func(s cluster.Server) bool {
 				return s.Proxy == "amqp" && s.Name == node.Name && s.Up()
@@ -36,10 +38,13 @@ func checkRoutedAround(ctx context.Context, c *cluster.Cluster, injection *Injec
 			}
 			hasAlternative = hasAlternative || isOffered
 		}
-	}
-	hasMajority := 2*len(injection.Nodes) < len(c.Nodes())
-	if hasMajority && !hasAlternative {
-		return fmt.Errorf("no load balancer has a node that can take the place of %s", nameList(injection.Nodes))
+		// In a stack on several hosts, a fault may have cut off a victim's load balancer too.
+		sharesFault := len(c.LoadBalancers()) > 1 && slices.ContainsFunc(injection.Nodes,
+			func(node topology.NodeOutput) bool { return node.Host == balancer.Host })
+		if hasMajority && !hasAlternative && !sharesFault {
+			return fmt.Errorf("the load balancer %s has no node that can take the place of %s", balancer.Container,
+				nameList(injection.Nodes))
+		}
 	}
 	return nil
 }

@@ -119,21 +119,25 @@ func Inject(
 // apply is like Inject, for callers that update the Injection while it is injected or healed.
 func (i *Injection) apply(
 	ctx context.Context, c *cluster.Cluster, do func(context.Context) error,
-) (*Injection, error) {
+) (applied *Injection, err error) {
 	if err := CheckUnprotected(ctx, c); err != nil {
 		return nil, err
 	}
-	err := do(ctx)
-	if err == nil {
-		return i, nil
+	// The healing is deferred, because do may also end with a panic or with t.Fatal.
+	defer func() {
+		if applied != nil {
+			return
+		}
+		healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), scaleTimeout(ctx, healTimeout))
+		defer cancel()
+		if healErr := i.Heal(healCtx); healErr != nil {
+			err = errors.Join(err, fmt.Errorf("%w: %w", ErrNotHealed, healErr))
+		}
+	}()
+	if err := do(ctx); err != nil {
+		return nil, fmt.Errorf("applying %q: %w", i.Description, err)
 	}
-	err = fmt.Errorf("applying %q: %w", i.Description, err)
-	healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), scaleTimeout(ctx, healTimeout))
-	defer cancel()
-	if healErr := i.Heal(healCtx); healErr != nil {
-		err = errors.Join(err, fmt.Errorf("%w: %w", ErrNotHealed, healErr))
-	}
-	return nil, err
+	return i, nil
 }
 
 func doNothing(context.Context, *cluster.Cluster, Target) (*Injection, error) {

@@ -91,3 +91,16 @@ func TestAwaitWaitsLongerOnASlowMachine(t *testing.T) {
 		})
 	}
 }
+
+func TestAFaultIsHealedIfItsInjectionPanics(t *testing.T) {
+	healed := false
+	assert.Panics(t, func() {
+		_, _ = Inject(t.Context(), nil, "half done",
+			func(context.Context) error { panic("a mistake in the fault") },
+			func(context.Context) error {
+				healed = true
+				return nil
+			})
+	})
+	assert.True(t, healed)
+}

@@ -324,8 +324,8 @@ func (e *execution) injectAndHeal(ctx context.Context, step Step, target fault.T
 	window := e.recorder.FaultBegins(name)
 	injectCtx, cancel := context.WithTimeout(ctx, e.Limits.Inject)
 	defer cancel()
-	injection, err := step.Fault.Inject(injectCtx, e.Cluster, target)
 
+	var injection *fault.Injection
 	defer func() {
 		e.startPhase("heal")
 		window.Healing()
@@ -337,7 +337,7 @@ func (e *execution) injectAndHeal(ctx context.Context, step Step, target fault.T
 				e.record(name, injection.HealingNote)
 			}
 		}
-		if err != nil || healErr != nil { // Parts of the fault may still be in effect.
+		if injection == nil || err != nil || healErr != nil { // Parts of the fault may still be in effect.
 			healErr = errors.Join(healErr, e.healAll(healCtx))
 		}
 		if healErr != nil {
@@ -349,8 +349,12 @@ func (e *execution) injectAndHeal(ctx context.Context, step Step, target fault.T
 		e.recorder.Event(history.Fault, name, "healed")
 	}()
 
+	injection, err = step.Fault.Inject(injectCtx, e.Cluster, target)
 	if err != nil {
 		return fmt.Errorf("injecting %s: %w", name, err)
+	}
+	if injection == nil {
+		return fmt.Errorf("the fault %s does not say how to heal it: return the result of fault.Inject", name)
 	}
 	window.Injected()
 	e.record(name, injection.Description)

@@ -5,14 +5,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"os"
-	"os/signal"
 	"path"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
+	"warren/internal/interrupt"
 	"warren/topology"
 	"warren/verify"
 	"warren/verify/fault"
@@ -35,9 +33,8 @@ func Run(t *testing.T, outputs topology.Outputs, opts verify.Options) {
 	if err := opts.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	ctx, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
+	ctx, stop := interrupt.Context(t.Context())
 	defer stop()
-	context.AfterFunc(ctx, stop) // A second Ctrl-C ends the process.
 	if deadline, ok := t.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadlineCause(ctx, deadline.Add(-cleanupTime), errDeadline)

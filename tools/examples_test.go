@@ -73,7 +73,7 @@ func TestGoExamplesInTheDocumentationCompile(t *testing.T) {
 	require.NoError(t, err)
 	imports := newImporter(t)
 	var examples []string
-	for _, page := range append(pages, "../README.md") {
+	for _, page := range pages {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, match := range goBlock.FindAllSubmatchIndex(text, -1) {
@@ -92,6 +92,16 @@ func TestGoExamplesInTheDocumentationCompile(t *testing.T) {
 	assert.Contains(t, errorText, "a.md:8", "an unknown method must be reported")
 	unfinished := exampleFile("a.md", 1, "if err {\n")
 	assert.NotEmpty(t, typeCheck(t, imports, []string{unfinished}), "a syntax error must be reported")
+}
+
+func TestTheReadmeQuotesTheExampleTest(t *testing.T) {
+	readme, err := os.ReadFile("../README.md")
+	require.NoError(t, err)
+	example, err := os.ReadFile("../examples/verify/cluster_test.go")
+	require.NoError(t, err)
+	blocks := goBlock.FindAllSubmatch(readme, -1)
+	require.Len(t, blocks, 1)
+	assert.Contains(t, string(example), string(blocks[0][1]))
 }
 
 // exampleFile wraps example code in a Go file. Errors in it are reported at the given page and line.

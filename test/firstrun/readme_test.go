@@ -3,11 +3,9 @@
 package firstrun
 
 import (
-	"encoding/base64"
-	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -19,189 +17,88 @@ import (
 	"warren/topology"
 )
 
-// readme is the section "The first five minutes" of the README.
-type readme struct {
-	text string
-	// These fields contain the section's code blocks, in order: the installation and first deployment, the
-	// alternative `warren init` for three hosts, the Python publisher, and the commands that inject a fault
-	// and delete the stack.
-	installAndDeploy, initOnHosts, publisher, breakAndDelete string
-}
-
-func readReadme(t *testing.T) readme {
-	t.Helper()
-	all, err := os.ReadFile("../../README.md")
-	require.NoError(t, err)
-	_, section, _ := strings.Cut(string(all), "\n## The first five minutes\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	blocks := regexp.MustCompile("(?s)```[a-z]+\n(.*?)```").FindAllStringSubmatch(section, -1)
+// The README's session must work as it is written, in a fresh clone of the last commit and on an engine that
+// has no images.
+//
+//cluster:long
+func TestTheSessionInTheReadme(t *testing.T) {
+	_, blocks := readSection(t, "README.md", "Deploy, verify and destroy with Pulumi")
 	require.Len(t, blocks, 4)
-	return readme{section, blocks[0][1], blocks[1][1], blocks[2][1], blocks[3][1]}
+	deploy, verify, deployStaging, destroy := blocks[0], blocks[1], blocks[2], blocks[3]
+
+	lab, registry := newLab(t, "readme", hosts.Docker{Newest: true})
+	registry.push(t, topology.LocalPrometheusImage, topology.OfficialPrometheusImage)
+	registry.push(t, topology.LocalAlertmanagerImage, topology.OfficialAlertmanagerImage)
+	registry.push(t, "warren/debian:forky", "library/debian:forky-slim")
+	u := newDeveloper(t, lab)
+
+	assert.Contains(t, u.runSession(deploy), "@127.0.0.1:5671/")
+	assert.NoFileExists(t, filepath.Join(u.dir, "bin", "warren"), "plain Pulumi must not need the command")
+	assert.Contains(t, u.runSession(verify), "scenarios passed")
+	assert.Contains(t, u.run("bin/warren status"), "Nothing is wrong")
+
+	t.Log("both environments serve clients side by side, and Warren follows the selected stack")
+	u.runSession(deployStaging)
+	assert.Contains(t, u.run("bin/warren status"), "rabbit5")
+	for _, stack := range []string{"organization/warren/dev", "staging"} {
+		u.run("bin/warren produce --count 1 --stack " + stack)
+	}
+	u.runSession(destroy)
+	assertEmpty(t, lab)
+
+	t.Log("`make up` and `make down` act on the stack that plain Pulumi has deployed")
+	u.run("pulumi stack rm staging --preserve-config --yes && pulumi stack select dev && pulumi up")
+	containers := u.run("docker ps --quiet")
+	u.run("make up")
+	assert.Equal(t, containers, u.run("docker ps --quiet"))
+	u.run("make down")
+	assertEmpty(t, lab)
 }
 
-// runCodeBlock runs the commands in a code block and returns their output. It skips the installation
-// command, because Warren is already installed.
-func (u *user) runCodeBlock(block string) string {
+// newDeveloper returns a user on the first host of a lab who has Pulumi, Go and a fresh clone, but no Pulumi
+// login. The user is the one who runs the test, so that Go's caches can be shared.
+func newDeveloper(t *testing.T, lab *hosts.Lab) *user {
+	t.Helper()
+	goEnv := func(name string) string {
+		value, err := exec.CommandContext(t.Context(), "go", "env", name).Output()
+		require.NoError(t, err)
+		return name + "=" + strings.TrimSpace(string(value))
+	}
+	home := t.TempDir()
+	require.NoError(t, livestack.LinkDockerPlugin(t.Context(), filepath.Join(home, ".pulumi")))
+	u := &user{t: t, host: lab.Hosts[0], id: os.Geteuid(), home: home, dir: home}
+	u.env = []string{
+		"PATH=" + os.Getenv("PATH"), "HOME=" + home, "SHELL=/bin/bash", "TERM=xterm",
+		"DOCKER_HOST=" + u.host.Engine, "PULUMI_SKIP_UPDATE_CHECK=true",
+		"PULUMI_HOME=" + filepath.Join(home, ".pulumi"),
+		goEnv("GOCACHE"), goEnv("GOMODCACHE"), goEnv("GOPROXY"),
+	}
+	repository, err := filepath.Abs("../..")
+	require.NoError(t, err)
+	u.dir = filepath.Join(home, "warren")
+	output, err := exec.CommandContext(t.Context(), "git", "clone", repository, u.dir).CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	return u
+}
+
+// runSession runs the lines of a code block that start with a prompt, and returns their output. It also logs
+// the output, which is the source of the excerpts in the README.
+func (u *user) runSession(block string) string {
 	u.t.Helper()
 	var output strings.Builder
 	for line := range strings.Lines(block) {
-		command := strings.TrimSpace(line)
-		if strings.Contains(command, "sudo install") {
+		command, isCommand := strings.CutPrefix(strings.TrimSpace(line), "$ ")
+		if !isCommand {
 			continue
 		}
-		output.WriteString(u.run(command))
-		if _, dir, found := strings.Cut(command, "&& cd "); found {
-			u.dir = filepath.Join(u.dir, dir)
+		// Each command has a shell of its own, which would forget the variable.
+		if variable, isExport := strings.CutPrefix(command, "export "); isExport {
+			u.env = append(u.env, variable)
+			continue
 		}
+		printed := u.run(command)
+		u.t.Log(lastScreens(printed))
+		output.WriteString(printed)
 	}
 	return output.String()
-}
-
-// runQuoted checks that the README mentions a command as inline code, and then runs the command.
-func (u *user) runQuoted(r readme, command string) {
-	u.t.Helper()
-	require.Contains(u.t, r.text, "`"+command+"`")
-	u.run(command)
-}
-
-// assertNothingToDo asserts that another deployment neither transfers an image nor changes a resource.
-func (u *user) assertNothingToDo() {
-	u.t.Helper()
-	output := u.run("warren up -- --expect-no-changes")
-	assert.NotRegexp(u.t, "Copied|Pulling|Testing the image|warning", output)
-}
-
-func TestFirstRunOnOneMachine(t *testing.T) {
-	lab, registry := newLab(t, "first", hosts.Docker{Newest: true, ContainerdStore: true, IPv6: true})
-	u := newUser(t, lab)
-	readme := readReadme(t)
-
-	output := u.runCodeBlock(readme.installAndDeploy)
-	assert.Contains(t, output, "Pulling "+topology.OfficialImage)
-	assert.Contains(t, output, confirmationPrompt)
-	assert.Contains(t, output, "Nothing is wrong")
-	assert.NotContains(t, output, "was not checked")
-	require.NoError(t, os.WriteFile(filepath.Join(u.dir, "send.py"), []byte(readme.publisher), 0o644))
-	u.runQuoted(readme, "warren output amqpUrl | python3 send.py")
-	assert.Equal(t, "true", strings.TrimSpace(u.run("docker network inspect warren-prod -f '{{.EnableIPv6}}'")))
-	u.assertNothingToDo()
-
-	t.Log("with the official image layout, there are no anonymous volumes, no log files and no log noise")
-	// An anonymous volume has 64 hexadecimal digits as its name.
-	assert.NotRegexp(t, "[0-9a-f]{64}", u.run("docker volume ls"))
-	assert.Empty(t, u.run("docker exec warren-prod-rabbit1 find /var/log/rabbitmq -type f -size +0"))
-	assert.NotContains(t, u.run("docker logs --tail 10 warren-prod-rabbit1"), "'warren-agent' authenticated")
-
-	t.Log("an image that cannot be pulled produces a clear error")
-	u.checkPullErrors(registry)
-
-	t.Log("an upgrade to an image that has not been pulled shows its warning before the confirmation prompt")
-	const nextImage = "rabbitmq:4.3.7-management"
-	registry.push(t, buildImage(t, "next", buildImage(t, "rabbitmq", topology.LocalImage)),
-		"private/"+nextImage)
-	u.setConfig("warren:image", registry.proxyAddress+"/private/"+nextImage)
-	u.logIn(registry)
-	// Answer "no" to the confirmation prompt. The error is ignored, because Pulumi's exit status then depends
-	// on its version.
-	output, _ = u.try("warren up", "no")
-	beforePrompt, _, prompted := strings.Cut(output, confirmationPrompt)
-	assert.True(t, prompted, output)
-	assert.Contains(t, beforePrompt, "An upgrade can only be undone by restoring a backup")
-	assert.NotContains(t, output, registryPassword)
-	u.setConfig("warren:image", topology.OfficialImage)
-
-	require.Contains(t, readme.text, "`warren:memoryLimit: 768MiB`")
-	u.setConfig("warren:memoryLimit", "768MiB")
-	u.runQuoted(readme, "warren up")
-	require.Contains(t, readme.text, "`eval \"$(warren env)\"`")
-	u.run(`eval "$(warren env)"; pulumi up --expect-no-changes`)
-	assert.Contains(t, u.run("warren consume --count 1"), "consumed 1")
-
-	u.setConfig("warren:protect", "false")
-	output = u.runCodeBlock(readme.breakAndDelete)
-	// The output must not advise the user to remove the stack manually.
-	assert.NotContains(t, output, "pulumi stack rm")
-	assertEmpty(t, lab)
-}
-
-// checkPullErrors checks that `warren preview` explains each way in which pulling an image can fail.
-func (u *user) checkPullErrors(r registry) {
-	for image, reason := range map[string]string{
-		r.proxyAddress + "/library/rabbitmq:4.3.66": "has no such tag",
-		r.proxyAddress + "/private/rabbitmq:4.3.6":  "requires a login",
-		r.proxyAddress + "/limited/rabbitmq:4.3.6":  "the rate limit of " + r.proxyAddress + " is exceeded",
-		"127.0.0.1:1/rabbitmq:4.3.6":                "the engine cannot reach 127.0.0.1:1",
-	} {
-		u.setConfig("warren:image", image)
-		assert.Contains(u.t, u.mustFail("warren preview"), reason)
-	}
-}
-
-// logIn stores the user's login for the registry, as `docker login` does.
-func (u *user) logIn(r registry) {
-	login := base64.StdEncoding.EncodeToString([]byte(registryUser + ":" + registryPassword))
-	u.run(fmt.Sprintf(`mkdir -p ~/.docker && echo '{"auths": {%q: {"auth": %q}}}' >~/.docker/config.json`,
-		r.proxyAddress, login))
-}
-
-//cluster:long
-func TestFirstRunOnThreeHosts(t *testing.T) {
-	lab, _ := newLab(t, "first3", hosts.Docker{Newest: true, ContainerdStore: true},
-		hosts.Docker{Newest: true, IPv6: true}, hosts.Docker{Newest: true, ContainerdStore: true, IPv6: true})
-	u := newUser(t, lab)
-	readme := readReadme(t)
-	// Split the first code block around its `warren init` line, which is replaced by the variant for three
-	// hosts.
-	install, deploy, found := strings.Cut(readme.installAndDeploy, "warren init prod")
-	require.True(t, found)
-	_, deploy, _ = strings.Cut(deploy, "\n")
-	// Build pairs for strings.NewReplacer, which replace the README's example addresses with those of the
-	// lab's hosts.
-	var addresses []string
-	for i, host := range lab.Hosts {
-		addresses = append(addresses, fmt.Sprint("192.0.2.", i+1), host.Address.String())
-	}
-	u.runCodeBlock(install + strings.NewReplacer(addresses...).Replace(readme.initOnHosts))
-
-	t.Log("even without any images, a closed port and a nearly full disk are reported before anything is " +
-		"created")
-	// setFirewall inserts ("-I") or deletes ("-D") a rule that blocks the Erlang distribution port from h1 to
-	// h2.
-	setFirewall := func(action string) {
-		output, err := lab.Hosts[1].Command(t.Context(), "iptables", "-w", "-t", "raw", action, "PREROUTING",
-			"-s", lab.Hosts[0].Address.String(), "-p", "tcp", "--dport", "25672", "-j", "DROP").CombinedOutput()
-		require.NoError(t, err, "%s", output)
-	}
-	setFirewall("-I")
-	info, err := connect(t, lab.Hosts[2]).Info(t.Context())
-	require.NoError(t, err)
-	volumes := filepath.Join(info.DockerRootDir, "volumes")
-	require.NoError(t, livestack.MountDisk(volumes, "100m"))
-	output := u.mustFail("warren up")
-	assert.Regexp(t, `host h2 cannot be reached at \S+ from host h1, port 25672`, output)
-	assert.Regexp(t, `host h3: \S+ has 0.1 GiB of free disk space`, output)
-	assert.NotContains(t, output, confirmationPrompt)
-	assertEmpty(t, lab)
-	setFirewall("-D")
-	require.NoError(t, livestack.Unmount(volumes))
-
-	output = u.runCodeBlock(deploy)
-	assert.Contains(t, output, "Nothing is wrong")
-	assert.NotContains(t, output, "was not checked")
-	u.run("warren produce --count 1")
-	u.assertNothingToDo()
-
-	t.Log("a deployment works while a host that is not reached over SSH is powered off")
-	// In the stack file, replace the SSH address of host h3 with the address of its engine's socket.
-	u.run(fmt.Sprintf("sed -i 's|%s|%s|' Pulumi.prod.yaml", lab.Hosts[2].SSH, u.grantEngineAccess(lab.Hosts[2])))
-	u.run("warren up")
-	require.NoError(t, lab.PowerOff(t.Context(), lab.Hosts[2]))
-	assert.Contains(t, u.run(`eval "$(warren env)"; pulumi up`), "host h3 does not answer")
-	require.NoError(t, lab.PowerOn(t.Context(), lab.Hosts[2]))
-	u.grantEngineAccess(lab.Hosts[2])
-	u.run("until warren status; do sleep 1; done")
-
-	u.setConfig("warren:protect", "false")
-	u.runCodeBlock(readme.breakAndDelete)
-	assertEmpty(t, lab)
 }

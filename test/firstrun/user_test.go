@@ -65,22 +65,25 @@ func assertEmpty(t *testing.T, lab *hosts.Lab) {
 // nobody is the ID of the unprivileged user and group.
 const nobody = 65534
 
-// user is an unprivileged user on the first host of a lab. The user has installed a release of Warren, has
-// access to that host's Docker engine, and can reach all hosts over SSH.
+// user runs commands in a terminal on one host of a lab.
 type user struct {
 	t    *testing.T
 	host hosts.Host
+	// id is the ID of both the user and the user's group.
+	id int
 	// home is the home directory, and dir the working directory.
 	home, dir string
 	env       []string
 }
 
+// newUser returns an unprivileged user on the first host of a lab. The user has installed a release of Warren,
+// has access to that host's Docker engine, and can reach all hosts over SSH.
 func newUser(t *testing.T, lab *hosts.Lab) *user {
 	t.Helper()
 	home, err := os.MkdirTemp("", "warren-user") //nolint:usetesting // Only root can enter t.TempDir.
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, os.RemoveAll(home)) })
-	u := &user{t: t, host: lab.Hosts[0], home: home, dir: home}
+	u := &user{t: t, host: lab.Hosts[0], id: nobody, home: home, dir: home}
 
 	// Copy the programs and plugins instead of linking them, because the unprivileged user may not be able to
 	// read the originals.
@@ -148,7 +151,7 @@ func (u *user) try(command, answer string) (string, error) {
 	u.t.Helper()
 	ctx, cancel := context.WithTimeout(u.t.Context(), 20*time.Minute)
 	defer cancel()
-	id := fmt.Sprint(nobody)
+	id := fmt.Sprint(u.id)
 	cmd := u.host.Command(ctx, "setpriv", "--reuid", id, "--regid", id, "--clear-groups",
 		"script", "--quiet", "--return",
 		"--command", "stty cols 200 rows 100; set -eo pipefail; "+command, "/dev/null")
@@ -171,9 +174,14 @@ func (u *user) try(command, answer string) (string, error) {
 	u.t.Logf("%5.1f s  %s", time.Since(start).Seconds(), command)
 	output := escapeSequences.ReplaceAllString(screen.output.String(), "")
 	if err != nil {
-		err = fmt.Errorf("%s: %w\n%s", command, err, output[max(0, len(output)-6000):])
+		err = fmt.Errorf("%s: %w\n%s", command, err, lastScreens(output))
 	}
 	return output, err
+}
+
+// lastScreens returns the end of a terminal's output, which can be long because Pulumi redraws its display.
+func lastScreens(output string) string {
+	return output[max(0, len(output)-12000):]
 }
 
 // run runs a command that must succeed, answers "yes" to the confirmation prompt, and returns the output.

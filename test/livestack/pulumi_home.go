@@ -18,7 +18,7 @@ import (
 // isolatePulumi hides the developer's login, selected stack and passphrase from this process and its
 // children, and gives Pulumi another home directory.
 func isolatePulumi(ctx context.Context, pulumiHome string) error {
-	if err := linkDockerPlugin(ctx, pulumiHome); err != nil {
+	if err := LinkDockerPlugin(ctx, pulumiHome); err != nil {
 		return err
 	}
 	for _, name := range []string{
@@ -32,9 +32,9 @@ func isolatePulumi(ctx context.Context, pulumiHome string) error {
 	return os.Setenv("PULUMI_HOME", pulumiHome)
 }
 
-// linkDockerPlugin links the Docker plugin that tools/install has provided into the Pulumi home directory of
+// LinkDockerPlugin links the Docker plugin that tools/install has provided into the Pulumi home directory of
 // a test, so that Pulumi does not download it.
-func linkDockerPlugin(ctx context.Context, pulumiHome string) error {
+func LinkDockerPlugin(ctx context.Context, pulumiHome string) error {
 	root, err := project.Find(".")
 	if err != nil {
 		return err

@@ -47,7 +47,7 @@ func NewWorkstation(t *testing.T) Workstation {
 		require.NoError(t, os.Symlink(path, filepath.Join(w.Bin, name)))
 	}
 
-	require.NoError(t, linkDockerPlugin(t.Context(), filepath.Join(w.Home, ".pulumi")))
+	require.NoError(t, LinkDockerPlugin(t.Context(), filepath.Join(w.Home, ".pulumi")))
 
 	w.Env = []string{
 		"PATH=" + w.Bin, "HOME=" + w.Home, "PULUMI_HOME=" + filepath.Join(w.Home, ".pulumi"),

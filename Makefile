@@ -133,6 +133,7 @@ lint: ## run gofmt, the project's own checks, and golangci-lint, which includes 
 # With --keep-going, a step that fails does not hide the results of the later steps.
 .PHONY: test
 test: journey-images ## run the unit tests, the linters and one journey on a real cluster
+	@tools/install lint
 	@$(MAKE) --no-print-directory --keep-going --assume-old=journey-images tools unit examples lint journey
 
 .PHONY: journey

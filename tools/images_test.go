@@ -63,7 +63,7 @@ func TestImageIsBuiltIfTheRegistryIsUnreachable(t *testing.T) {
 		`error parsing HTTP 403 response body: invalid character 'D' looking for beginning of value: "Denied"`,
 		"error unmarshalling content: invalid character '<' looking for beginning of value",
 		"pull access denied for rabbitmq, repository does not exist: denied: Host not allowed",
-		"received unexpected HTTP status: 502 Bad Gateway",
+		classic + "Bad Gateway",
 		"error pulling image configuration: dial tcp: lookup blobs.example: no such host",
 	} {
 		p := newImageProject(t)
@@ -85,6 +85,7 @@ func TestImageIsNotBuiltIfAReachableRegistryFails(t *testing.T) {
 		`failed to resolve reference "rabbitmq:4.3-management": rabbitmq:4.3-management: not found`,
 		`Get "https://registry.example/v2/rabbitmq/manifests/4.3": net/http: TLS handshake timeout`,
 		"read tcp 192.0.2.2:40000->192.0.2.1:443: i/o timeout",
+		"received unexpected HTTP status: 502 Bad Gateway",
 		"failed to register layer: no space left on device",
 	} {
 		p := newImageProject(t)

@@ -19,6 +19,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
 	"warren/topology"
 )
 

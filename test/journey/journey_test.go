@@ -128,6 +128,6 @@ func (u user) consume(count int) string {
 	// An error from Signal means that the consumer has just exited.
 	timeout := time.AfterFunc(consumeTimeout, func() { _ = consumer.Process.Signal(os.Interrupt) })
 	defer timeout.Stop()
-	assert.NoError(u.t, consumer.Wait(), "warren consume")
+	require.NoError(u.t, consumer.Wait(), "warren consume")
 	return output.String()
 }

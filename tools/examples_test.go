@@ -94,6 +94,18 @@ func TestGoExamplesInTheDocumentationCompile(t *testing.T) {
 	assert.NotEmpty(t, typeCheck(t, imports, []string{unfinished}), "a syntax error must be reported")
 }
 
+func TestTheFailureCheckInTheDocumentationCompiles(t *testing.T) {
+	page, err := os.ReadFile("../verify/README.md")
+	require.NoError(t, err)
+	_, section, _ := bytes.Cut(page, []byte("### Write a failure check of your own"))
+	block := goBlock.FindSubmatch(section)
+	require.NotNil(t, block)
+	file := filepath.Join(t.TempDir(), "check.go")
+	require.NoError(t, os.WriteFile(file, block[1], 0o600))
+	output, err := exec.CommandContext(t.Context(), "go", "build", file).CombinedOutput()
+	assert.NoError(t, err, "%s", output)
+}
+
 func TestTheReadmeQuotesTheExampleTest(t *testing.T) {
 	readme, err := os.ReadFile("../README.md")
 	require.NoError(t, err)

@@ -2,6 +2,7 @@ package verify
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,6 +13,12 @@ import (
 	"warren/operate/cluster"
 	"warren/topology"
 )
+
+// StackOutputs asks Pulumi for the outputs of a deployed stack. dir is the directory of the Pulumi project.
+// It uses the same Pulumi, backend and passphrase as `make up` and `warren up`.
+func StackOutputs(ctx context.Context, dir, stack string) (topology.Outputs, error) {
+	return cluster.StackOutputs(ctx, dir, stack, "")
+}
 
 // DecodeOutputs reads what `pulumi stack output --json --show-secrets` prints.
 func DecodeOutputs(r io.Reader) (topology.Outputs, error) {

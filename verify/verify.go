@@ -2,8 +2,8 @@
 // queues, sends messages through them, injects and heals one fault after another, and reports whether a
 // confirmed message was lost and how long clients had to wait.
 //
-// [Run] needs only the stack outputs, which come from [DecodeOutputs] or [AutomationOutputs], and access to
-// the stack's Docker engines. Package verifytest runs each fault as a Go subtest.
+// [Run] needs only the stack outputs, which come from [StackOutputs], [DecodeOutputs] or [AutomationOutputs],
+// and access to the stack's Docker engines. Package verifytest runs each fault as a Go subtest.
 //
 // The faults disrupt every client of the cluster, so a protected stack is refused.
 package verify

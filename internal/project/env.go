@@ -78,8 +78,8 @@ func Env(ctx context.Context, root string) map[string]string {
 }
 
 // generatedPassphrase returns the path of the passphrase that Warren generates, or "" if it does not apply.
-// It lets `make up` and `warren up` work without questions for a user who has set no passphrase. Pulumi ignores
-// it for a stack with another secrets provider, and rejects it for a stack with another passphrase.
+// It lets `make up` and `warren up` work without questions for a user who has set no passphrase. Pulumi
+// ignores it for a stack with another secrets provider, and rejects it for a stack with another passphrase.
 func generatedPassphrase(ctx context.Context, root string) string {
 	if _, set := os.LookupEnv("PULUMI_CONFIG_PASSPHRASE"); set || os.Getenv(passphraseFileVariable) != "" {
 		return ""

@@ -76,8 +76,8 @@ type user struct {
 	env       []string
 }
 
-// newUser returns an unprivileged user on the first host of a lab. The user has installed a release of Warren,
-// has access to that host's Docker engine, and can reach all hosts over SSH.
+// newUser returns an unprivileged user on the first host of a lab. The user has installed a release of
+// Warren, has access to that host's Docker engine, and can reach all hosts over SSH.
 func newUser(t *testing.T, lab *hosts.Lab) *user {
 	t.Helper()
 	home, err := os.MkdirTemp("", "warren-user") //nolint:usetesting // Only root can enter t.TempDir.

@@ -2,6 +2,7 @@ package fault
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,10 +19,13 @@ import (
 // haproxyContainer returns the name of the load balancer's container.
 func haproxyContainer(c *cluster.Cluster) string { return c.Outputs().LoadBalancer.Container }
 
-// checkRoutedAround returns nil if no load balancer offers the victims of a fault to AMQP clients, and if
+// CheckRoutedAround returns nil if no load balancer offers the victims of a fault to AMQP clients, and if
 // another node takes their place. The traffic alone cannot show this, because its clients may have been
 // connected to other nodes all along, and because they reconnect until they reach a node that works.
-func checkRoutedAround(ctx context.Context, c *cluster.Cluster, injection *Injection) error {
+func CheckRoutedAround(ctx context.Context, c *cluster.Cluster, injection *Injection) error {
+	if len(injection.Nodes) == 0 {
+		return errors.New("the fault names no node that the load balancer could avoid: set Injection.Nodes")
+	}
 	hasMajority := 2*len(injection.Nodes) < len(c.Nodes())
 	for _, balancer := range c.LoadBalancers() {
 		servers, err := c.ServersOf(ctx, balancer)

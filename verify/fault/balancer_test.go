@@ -70,7 +70,7 @@ func TestLoadBalancerMustRouteAroundTheVictim(t *testing.T) {
 		})
 		require.NoError(t, err)
 		defer c.Close()
-		return checkRoutedAround(t.Context(), c, &Injection{Nodes: c.Nodes()[:1]})
+		return CheckRoutedAround(t.Context(), c, &Injection{Nodes: c.Nodes()[:1]})
 	}
 	assert.NoError(t, check("DOWN (agent)", "UP"))
 	assert.ErrorContains(t, check("UP 1/3", "UP"), "still sends clients to rabbit1")

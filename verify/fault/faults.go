@@ -113,7 +113,7 @@ var processFaults = []Fault{
 		Alerts:      nodeDown,
 		Requires:    needsNodes(3),
 		Inject:      on(follower, stop),
-		Check:       checkRoutedAround,
+		Check:       CheckRoutedAround,
 	},
 	{
 		Name:        "leader-killed",
@@ -121,7 +121,7 @@ var processFaults = []Fault{
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
 		Alerts:      nodeDown,
 		Inject:      on(leader, kill),
-		Check:       checkRoutedAround,
+		Check:       CheckRoutedAround,
 	},
 	{
 		Name:        "follower-killed",
@@ -219,7 +219,7 @@ var networkFaults = []Fault{
 		Alerts:   partitioned.Allowing("NothingConfirmed"),
 		Requires: needsNodesAndTools(3),
 		Inject:   on(leader, isolate),
-		Check:    checkRoutedAround,
+		Check:    CheckRoutedAround,
 	},
 	{
 		Name:        "follower-isolated",
@@ -712,7 +712,7 @@ var hostFaults = []Fault{
 		Alerts:   hostDown,
 		Requires: needsHosts,
 		Inject:   isolateHost,
-		Check:    checkRoutedAround,
+		Check:    CheckRoutedAround,
 	},
 	{
 		Name:        "zone-isolated",

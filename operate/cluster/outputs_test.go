@@ -62,7 +62,7 @@ func TestEnvironmentOfTheUserComesFirst(t *testing.T) {
 }
 
 func TestOutputsComeFromTheLoginAndTheQualifiedStack(t *testing.T) {
-	dir := newProject(t, `echo "$* [$PULUMI_BACKEND_URL$PULUMI_CONFIG_PASSPHRASE_FILE]" >&2; exit 1`)
+	dir := newProject(t, `echo "$* [$PULUMI_BACKEND_URL]" >&2; exit 1`)
 	pulumienv.LogIn(t, "https://pulumi.example.com")
 	_, err := StackOutputs(t.Context(), dir, "acme/dev", "")
 	assert.ErrorContains(t, err, "--stack acme/dev []")

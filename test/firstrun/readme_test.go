@@ -97,7 +97,9 @@ func (u *user) runSession(block string) string {
 			continue
 		}
 		printed := u.run(command)
-		u.t.Log(lastScreens(printed))
+		if !strings.Contains(command, "--show-secrets") {
+			u.t.Log(lastScreens(printed))
+		}
 		output.WriteString(printed)
 	}
 	return output.String()

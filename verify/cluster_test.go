@@ -44,7 +44,7 @@ func TestExampleModule(t *testing.T) {
 
 //cluster:long
 func TestProtectedStackIsRefusedEvenWithOldOutputs(t *testing.T) {
-	s := livestack.New(t, map[string]any{"warren:nodes": 1})
+	s := livestack.New(t, nil)
 	old := s.MustUp()
 	nodes := s.NodeIDs()
 	s.Configure(map[string]any{"warren:protect": true})

@@ -109,6 +109,9 @@ func TestNoScheduleBreaksARule(t *testing.T) {
 	for _, n := range outcomes {
 		total += n
 	}
+	if testing.Short() {
+		schedules /= 5 // With -short, rapid runs a fifth of its checks. `make test-integration` runs all.
+	}
 	t.Logf("%d schedules ended: %v", total, outcomes)
 	assert.GreaterOrEqual(t, total, schedules, "schedules that ran")
 	t.Logf("actions: %v", actionCounts)

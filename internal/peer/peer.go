@@ -63,6 +63,15 @@ type Node struct {
 	// FreeDisk is the number of free bytes on the disk that contains the node's data. It is 0 if it could not
 	// be measured.
 	FreeDisk int64 `json:"freeDisk,omitempty"`
+	// Serving is true if RabbitMQ is running and responding, is not drained, and is part of a majority.
+	Serving bool `json:"serving,omitempty"`
+	// Impairment describes the clients that the node cannot serve nevertheless.
+	Impairment Impairment `json:"impairment,omitzero"`
+	// Problems lists at most MaxProblems of the node's current problems, beginning with the problems that the
+	// agent does not repair.
+	Problems []Problem `json:"problems,omitempty"`
+	// Repairs counts the repairs that the agent has attempted since the node's volume was created.
+	Repairs map[ProblemKind]int `json:"repairs,omitempty"`
 }
 
 // timeout limits a status request. It is short, because agents respond from memory.

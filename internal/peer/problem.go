@@ -1,0 +1,60 @@
+package peer
+
+// ProblemKind is a kind of failure that an agent can repair. It is the label "kind" of the repair metrics.
+type ProblemKind string
+
+// These are the kinds of problems. The last three are repaired by restarting the node.
+const (
+	// ReplicaStopped means that a replica of a quorum queue, of the metadata store or of the stream
+	// coordinator is not running.
+	ReplicaStopped ProblemKind = "replica-stopped"
+	// VHostStopped means that a virtual host is not running on the node, which therefore refuses its clients.
+	VHostStopped ProblemKind = "vhost-stopped"
+	// StaleMaintenanceFlag means that the node is marked as under maintenance, although it is not drained.
+	StaleMaintenanceFlag ProblemKind = "stale-maintenance-flag"
+	// RaftSystemStopped means that the node is running without its quorum queues or its metadata store.
+	RaftSystemStopped ProblemKind = "raft-system-stopped"
+	// VMFrozen means that the node's Erlang VM does not respond to anything.
+	VMFrozen ProblemKind = "vm-frozen"
+	// BootStalled means that RabbitMQ is booting, and makes no progress.
+	BootStalled ProblemKind = "boot-stalled"
+)
+
+// ProblemKinds returns all kinds of problems.
+func ProblemKinds() []ProblemKind {
+	return []ProblemKind{
+		ReplicaStopped, VHostStopped, StaleMaintenanceFlag, RaftSystemStopped, VMFrozen, BootStalled,
+	}
+}
+
+// MaxProblems is the largest number of problems that a status lists.
+const MaxProblems = 20
+
+// Problem is a failure that an agent currently sees on its node. The agent is about to repair it, unless
+// Obstacle is set.
+type Problem struct {
+	Kind ProblemKind `json:"kind"`
+	// VHost is the stopped virtual host, or the virtual host of the queue whose replica has stopped.
+	VHost string `json:"vhost,omitempty"`
+	// Name is the queue whose replica has stopped. If VHost is empty, it is the name of another Raft group, such
+	// as rabbitmq_metadata.
+	Name string `json:"name,omitempty"`
+	// Detail is the reason why the last repair failed, or the place where a stalled boot is waiting.
+	Detail string `json:"detail,omitempty"`
+	// Attempts is the number of repairs of this problem within the last hour.
+	Attempts int `json:"attempts,omitempty"`
+	// Obstacle explains why the agent does not repair the problem, such as "automatic repairs are turned off".
+	Obstacle string `json:"obstacle,omitempty"`
+	// Exhausted is true if the obstacle is that the attempts have used up the repair budget.
+	Exhausted bool `json:"exhausted,omitempty"`
+}
+
+// Impairment describes the clients that a running node cannot serve. The zero value means that there are none.
+type Impairment struct {
+	// Limit names a limit that makes the node refuse all new clients, such as "connection_max".
+	Limit string `json:"limit,omitempty"`
+	// StoppedVHosts is the number of virtual hosts whose clients the node refuses.
+	StoppedVHosts int `json:"stoppedVhosts,omitempty"`
+	// StoppedReplicas is the number of stopped replicas. Their consumers on this node receive nothing.
+	StoppedReplicas int `json:"stoppedReplicas,omitempty"`
+}

@@ -149,6 +149,10 @@ config:
       How quickly failures are detected. Use relaxed for slow networks, or stock for the defaults of
       RabbitMQ and HAProxy.
     default: "fast"
+  autoRepair:
+    type: boolean
+    description: Whether nodes repair themselves, for example by restarting a replica that has crashed.
+    default: true
   partitionHandling:
     type: string
     description: >-

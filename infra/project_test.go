@@ -86,8 +86,8 @@ func TestTheStacksRunSideBySideWithOrWithoutARegistry(t *testing.T) {
 // formatCluster formats a cluster for comparison. An empty list and a nil list have the same format.
 func formatCluster(c *topology.Cluster) string {
 	plain := *c
-	// The pointer Protect would print as an address. The field Protected contains the same value.
-	plain.Protect = nil
+	// The pointers would print as addresses. Other fields of the cluster contain the same values.
+	plain.Protect, plain.Config.AutoRepair = nil, nil
 	return fmt.Sprintf("%+v", plain)
 }
 

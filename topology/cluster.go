@@ -26,6 +26,8 @@ type Cluster struct {
 	PluginFiles []PluginFile
 	// Protected prevents the stack from being destroyed, and faults from being injected into it.
 	Protected bool
+	// AutoRepair is the resolved value of the Config field with the same name.
+	AutoRepair bool
 	// LoadBalancerHosts lists the hosts that run a load balancer. If the stack runs on a single Docker engine,
 	// it contains one empty name.
 	LoadBalancerHosts []string

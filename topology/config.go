@@ -81,6 +81,8 @@ type Config struct {
 
 	// FailureDetection selects the timeouts with which the nodes and HAProxy detect a failure.
 	FailureDetection FailureDetection
+	// AutoRepair lets each node's agent repair the failures whose repair cannot lose data. Nil means true.
+	AutoRepair *bool
 	// PartitionHandling determines how nodes handle a network partition before RabbitMQ 4.3.
 	PartitionHandling PartitionHandling
 	// HeartbeatSeconds is the AMQP heartbeat timeout that nodes propose to clients.

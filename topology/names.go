@@ -183,6 +183,8 @@ const (
 	ModulesVariable = "WARREN_MODULES"
 	// LogFormatVariable sets the [LogFormat] of the agent in a container.
 	LogFormatVariable = "WARREN_LOG_FORMAT"
+	// AutoRepairVariable, if it is "false", turns off the automatic repairs of a node's agent.
+	AutoRepairVariable = "WARREN_AUTO_REPAIR"
 )
 
 // NoBusyWaitArgs contains the flags that make the idle schedulers of an Erlang virtual machine sleep instead

@@ -69,6 +69,9 @@ type Outputs struct {
 	// Protected is the value of warren:protect. A protected stack must not be destroyed or have faults
 	// injected.
 	Protected bool `json:"protected"`
+	// AutoRepair is the value of warren:autoRepair. If it is false, the agents report problems, but do not
+	// repair them.
+	AutoRepair bool `json:"autoRepair"`
 	// Monitoring describes how to reach the stack's Prometheus. It is nil if monitoring is disabled.
 	Monitoring *MonitoringOutput `json:"monitoring,omitempty"`
 	// CACertificate is the PEM-encoded CA certificate that clients use to verify the stack. It is empty
@@ -172,6 +175,7 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 	out := Outputs{
 		Stack:            c.Stack,
 		Protected:        c.Protected,
+		AutoRepair:       c.AutoRepair,
 		Username:         c.Username,
 		Password:         s.AdminPassword,
 		StatsPassword:    s.StatsPassword,

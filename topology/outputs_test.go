@@ -22,8 +22,8 @@ func TestOutputsHaveTheExpectedKeys(t *testing.T) {
 	var outputs map[string]any
 	require.NoError(t, json.Unmarshal(text, &outputs))
 	assert.Equal(t, []string{
-		"amqpUrl", "amqpUrls", "application", "balancedAmqpUrls", "connectionMax", "internalAmqpUrl",
-		"loadBalancer",
+		"amqpUrl", "amqpUrls", "application", "autoRepair", "balancedAmqpUrls", "connectionMax",
+		"internalAmqpUrl", "loadBalancer",
 		"loadBalancers", "managementUrl", "managementUrls", "network", "nodes", "owner", "password", "protected",
 		"rabbitmqSeries", "reconcileJob", "selfTest", "stack", "statsPassword", "statsUrl", "username", "users",
 		"warrenVersion",

@@ -43,6 +43,7 @@ func TestContainersReplacedByAChange(t *testing.T) {
 			topology.Config{LogOptions: map[string]string{"max-size": "1m"}},
 			"reconcile haproxy haproxy-config " + nodes + " " + joins},
 		{"the protection", topology.Config{}, topology.Config{Protect: new(false)}, "reconcile"},
+		{"automatic repairs", topology.Config{}, topology.Config{AutoRepair: new(false)}, nodes},
 		{"more nodes", topology.Config{}, topology.Config{Nodes: topology.NodesConfig{Count: 5}},
 			"reconcile haproxy-config " + joins},
 		{"a port of the load balancer", topology.Config{},

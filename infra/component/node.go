@@ -174,6 +174,7 @@ func (a nodeArgs) baseContainerArgs(cluster *topology.Cluster) *docker.Container
 		// The agent switches to the rabbitmq user after it has made the files readable for that user.
 		User: pulumi.String("root"),
 		Envs: agentEnvironment(cluster, desiredAtStart(cluster, a.node, a.hadData),
+			topology.AutoRepairVariable, strconv.FormatBool(cluster.AutoRepair),
 			topology.ToolArgsVariable, render.ToolArgs(cluster),
 			topology.ErlangArgsVariable, render.ErlangArgs(cluster),
 			topology.ModulesVariable, render.ErlangModules(cluster, a.selfTest)),

@@ -140,6 +140,8 @@ func settings(c *topology.Config) []section {
 			"How quickly failures are detected. Use `relaxed` for [slow networks](outages.md#slow-networks), "+
 				"or `stock` for the defaults of RabbitMQ and HAProxy.",
 			oneOf(topology.DetectFast, topology.DetectRelaxed, topology.DetectStock)),
+		define("autoRepair", &c.AutoRepair, new(true),
+			"Whether nodes [repair themselves](repairs.md), for example by restarting a replica that has crashed."),
 		define("partitionHandling", &c.PartitionHandling, "",
 			"How nodes handle a network partition before RabbitMQ 4.3. One of `autoheal`, `ignore` and "+
 				"`pause_minority`.",

@@ -84,6 +84,7 @@ func derive(c *topology.Cluster) {
 	c.TLSClientAuthority = strings.TrimSpace(c.TLSClientAuthority)
 	c.TLSInterNode = c.TLSInterNode || c.HasHosts() && c.HasTLS()
 	c.Protected = *c.Protect
+	c.AutoRepair = *c.Config.AutoRepair
 	for _, file := range c.Config.PluginFiles {
 		c.PluginFiles = append(c.PluginFiles, topology.PluginFile{Path: file})
 	}

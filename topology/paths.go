@@ -108,3 +108,7 @@ const (
 	// that states whether the node accepts clients.
 	AgentCheckPath = "/verdict"
 )
+
+// InspectionPath is the file in which a node reports its problems to its agent. It is in memory, so that it
+// can be written when the disk is full.
+const InspectionPath = "/dev/shm/warren-inspection.json"

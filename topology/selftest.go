@@ -19,6 +19,8 @@ const (
 	// FeaturePulse makes each node send a health report, called a pulse, several times a second to Warren's
 	// agent in its container. The agent uses these reports to respond to HAProxy's health checks.
 	FeaturePulse Feature = "node pulse"
+	// FeatureRepairs finds and restarts a node's stopped replicas, virtual hosts and Raft systems.
+	FeatureRepairs Feature = "automatic repairs"
 	// FeaturePromptElection makes Raft groups elect a new leader as soon as their leader's node is down,
 	// without waiting for RabbitMQ's election timers.
 	FeaturePromptElection Feature = "prompt elections"
@@ -37,6 +39,7 @@ var consequences = map[Feature]string{
 	FeatureBackup:     "`warren backup` is unavailable, because the backup could not be restored",
 	FeaturePulse: "HAProxy keeps sending clients to a node that hangs or is cut off, and the " +
 		"Raft metrics are missing",
+	FeatureRepairs:        "stopped replicas, virtual hosts and Raft systems are not restarted automatically",
 	FeaturePromptElection: "failover takes as long as with RabbitMQ's own timers",
 	FeaturePeerAddresses:  "a name server that does not respond can delay the heartbeats between nodes",
 	FeatureQuickShutdown:  "stopping all nodes can take a minute",

@@ -31,6 +31,23 @@ func (d nodeData) identityFile() string { return filepath.Join(d.volumePath, top
 // serialFile returns the path of the file in which RabbitMQ counts its boots.
 func (d nodeData) serialFile() string { return filepath.Join(d.directory(), "rabbit_serial") }
 
+// repairsFile returns the path of the file in which the agent records its repairs.
+func (d nodeData) repairsFile() string { return filepath.Join(d.volumePath, "warren-repairs.json") }
+
+// spaceForRecovery returns the number of free bytes that the node needs in order to boot. A boot copies the
+// write-ahead logs to segment files before it deletes them.
+func (d nodeData) spaceForRecovery() int64 {
+	const margin = 64 << 20
+	needed := int64(margin)
+	logs, _ := filepath.Glob(filepath.Join(d.directory(), "*", d.node, "*.wal")) // The pattern is valid.
+	for _, path := range logs {
+		if info, err := os.Stat(path); err == nil {
+			needed += info.Size()
+		}
+	}
+	return needed
+}
+
 // freeDisk returns the number of free bytes on the volume's disk, or 0 if it cannot be measured.
 func (d nodeData) freeDisk() int64 {
 	var disk syscall.Statfs_t

@@ -13,26 +13,33 @@ import (
 	"warren/topology"
 )
 
-// health protects a pulseTracker with a mutex. A pulse is a short health report that the RabbitMQ node
-// sends to its agent over UDP several times a second. The agent uses the tracker to answer the load
-// balancers' health checks.
+// health contains what the agent has observed about its node. The agent uses it to answer the load balancers'
+// health checks, and to decide on repairs.
 type health struct {
-	mu      sync.Mutex
-	tracker pulseTracker
+	mu sync.Mutex
+	// tracker follows the node's pulses. A pulse is a short health report that the RabbitMQ node sends to its
+	// agent over UDP several times a second.
+	tracker     pulseTracker
+	inspections inspectionTracker
+	boot        bootTracker
+	// servingPeers is the latest result of [Agent.servingPeers], while this node is impaired.
+	servingPeers []peer.Impairment
 }
 
 // readiness returns the state to report to the load balancers.
-func (a *Agent) readiness() readiness {
-	state := a.healthState()
-	state.Stopping = a.store.get().Phase == peer.Stopping
-	return readinessOf(state)
-}
+func (a *Agent) readiness() readiness { return readinessOf(a.healthState()) }
 
-// healthState returns the node's health according to the pulses received so far.
+// healthState returns the node's health according to the observations so far.
 func (a *Agent) healthState() healthState {
 	a.health.mu.Lock()
 	defer a.health.mu.Unlock()
-	return a.health.tracker.snapshot(time.Now())
+	now := time.Now()
+	state := a.health.tracker.snapshot(now)
+	state.Stopping = a.store.get().Phase == peer.Stopping
+	state.Inspection = a.health.inspections.current(now)
+	state.Boot = a.health.boot
+	state.ServingPeers = a.health.servingPeers
+	return state
 }
 
 // maxPulseSize is the size of the receive buffer in bytes. It is larger than any pulse.
@@ -90,8 +97,9 @@ func (a *Agent) probeSilentNode(ctx context.Context) {
 		probeCtx, cancel := context.WithTimeout(ctx, interval)
 		responded := a.rabbit.SpeaksAMQP(probeCtx, string(a.desired.Self), topology.AMQPPort)
 		cancel()
+		threads := vmThreads("/proc")
 		a.health.mu.Lock()
-		a.health.tracker.addProbe(responded, now)
+		a.health.tracker.addProbe(responded, threads, now)
 		a.health.mu.Unlock()
 	}
 }

@@ -1,7 +1,7 @@
 // Package node implements the agent that runs a RabbitMQ node, as the entry point of the node's container.
 // Before starting RabbitMQ, the agent makes the decisions that RabbitMQ cannot make itself, such as whether
-// an empty node may form a cluster. It records which cluster the node is in, and takes the node out of
-// service before stopping it.
+// an empty node may form a cluster. It records which cluster the node is in, restarts the parts of the node
+// that have stopped, and takes the node out of service before stopping it.
 package node
 
 import (
@@ -113,8 +113,8 @@ var errRestoring = errors.New("a restore of this node's data is not finished: ru
 var errExited = errors.New("RabbitMQ exited unexpectedly")
 
 // Run runs the node until stop is closed or a backup requests a pause, and then stops it. It returns an
-// error if RabbitMQ did not come up or exited unexpectedly. The Docker engine restarts the container
-// afterwards, unless the container was stopped deliberately.
+// error if RabbitMQ did not come up, exited unexpectedly, or must be restarted as a repair. The Docker engine
+// restarts the container afterwards, unless the container was stopped deliberately.
 func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 	if !isMissing(topology.RestoringPath) {
 		return errRestoring
@@ -132,6 +132,7 @@ func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 		return err
 	}
 
+	supervisor := newSupervisor(a)
 	go a.reaper.Reap()
 	go a.receivePulses(ctx)
 	go a.probeSilentNode(ctx)
@@ -141,7 +142,14 @@ func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 		return err
 	}
 
+	restart := make(chan peer.ProblemKind, 1)
+	go a.followInspections(ctx)
+	go a.watchBoots(ctx)
+	go supervisor.run(ctx, restart)
+
 	select {
+	case reason := <-restart:
+		return a.exitForRepair(ctx, reason)
 	case <-stop:
 		a.stop(ctx)
 		if !a.hasBooted.Load() {

@@ -92,6 +92,21 @@ func (a *Agent) members(ctx context.Context) ([]plan.NodeName, error) {
 	return slices.Compact(names), err
 }
 
+// servingPeers returns the impairment of each other seed that is serving clients.
+func (a *Agent) servingPeers(ctx context.Context) []peer.Impairment {
+	var impairments []peer.Impairment
+	for _, name := range a.desired.Names() {
+		if name == a.desired.Self {
+			continue
+		}
+		status, err := a.peers.Status(ctx, name.Host())
+		if err == nil && status.Node != nil && status.Node.Serving {
+			impairments = append(impairments, status.Node.Impairment)
+		}
+	}
+	return impairments
+}
+
 // allStopping reports whether every other node has reported that it is stopping too, as happens when a
 // machine shuts down. No node is then left to take over, so this node does not need to drain. A node that
 // does not respond does not count as stopping.

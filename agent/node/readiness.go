@@ -1,10 +1,13 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
+
+	"warren/internal/peer"
 )
 
 // A node sends its agent a short health report, called a pulse, several times a second. The agent derives
@@ -60,9 +63,18 @@ type healthState struct {
 	// ProbeFailed is true if the node has failed to respond to an AMQP probe since the last pulse. The agent
 	// probes a node only when its pulses have stopped arriving.
 	ProbeFailed bool
+	// FrozenProbes is the number of consecutive probes that have failed while the Erlang VM was idle.
+	FrozenProbes int
 	// MinorityFor is how long consecutive pulses have reported that the node is in a minority. RaftStoppedFor
 	// is how long they have reported that a Raft system is no longer running.
 	MinorityFor, RaftStoppedFor time.Duration
+	// Inspection is the node's latest report about its replicas, virtual hosts and limits.
+	Inspection inspection
+	// Boot is the progress of a slow boot.
+	Boot bootTracker
+	// ServingPeers contains the impairment of each other node that is serving clients. It is only known while
+	// this node is impaired.
+	ServingPeers []peer.Impairment
 }
 
 const (
@@ -86,9 +98,47 @@ func (p pulseReport) timeout() time.Duration {
 // queuesStopped reports whether the node is running while its queues have stopped.
 func (s healthState) queuesStopped() bool { return s.RaftStoppedFor >= raftStoppedThreshold }
 
-// readinessOf decides whether a node should get clients. A node is only taken out of service for a known
-// problem, because taking out a healthy node is worse than keeping an unhealthy one in service.
+// serving reports whether the node is known to be in service, although it may be impaired.
+func (s healthState) serving() bool {
+	return s.Inspection.State == appRunning && ownReadiness(s).State == stateReady
+}
+
+// readinessOf decides whether a node should get clients. An impaired node gets no new clients while another
+// node is less impaired. The least impaired nodes therefore always stay in service, even if all nodes share a
+// problem.
 func readinessOf(s healthState) readiness {
+	own := ownReadiness(s)
+	impairment := s.Inspection.impairment()
+	isBetter := func(other peer.Impairment) bool { return compareImpairments(other, impairment) < 0 }
+	switch {
+	case own.State != stateReady || !slices.ContainsFunc(s.ServingPeers, isBetter):
+		return own
+	case impairment.Limit != "":
+		return readiness{stateDrain, "the node has reached a limit: " + impairment.Limit}
+	case impairment.StoppedVHosts > 0:
+		return readiness{stateDrain, "a virtual host has stopped on the node"}
+	default:
+		return readiness{stateDrain, "a replica has stopped on the node"}
+	}
+}
+
+// compareImpairments orders impairments from the mildest to the worst. A limit affects all new clients, a stopped
+// virtual host affects some of them, and a stopped replica affects the consumers of one queue.
+func compareImpairments(a, b peer.Impairment) int {
+	switch {
+	case a.Limit == "" && b.Limit != "":
+		return -1
+	case a.Limit != "" && b.Limit == "":
+		return 1
+	default:
+		return cmp.Or(cmp.Compare(a.StoppedVHosts, b.StoppedVHosts), cmp.Compare(a.StoppedReplicas, b.StoppedReplicas))
+	}
+}
+
+// ownReadiness decides whether a node should get clients, regardless of the other nodes. A node is only taken
+// out of service for a known problem, because taking out a healthy node is worse than keeping an unhealthy node
+// in service.
+func ownReadiness(s healthState) readiness {
 	switch {
 	case s.Stopping:
 		return readiness{stateDrain, "the node is stopping"}
@@ -126,6 +176,7 @@ func (m *pulseTracker) addPulse(p pulseReport, now time.Time) {
 	m.lastPulse = now
 	m.state.Pulse = &p
 	m.state.ProbeFailed = false
+	m.state.FrozenProbes = 0
 	m.state.MinorityFor = trackDuration(&m.minoritySince, p.inMinority(), now)
 	m.state.RaftStoppedFor = trackDuration(&m.raftStoppedSince, len(p.StoppedRaftSystems) > 0, now)
 }
@@ -149,11 +200,17 @@ func (m *pulseTracker) needsProbe(now time.Time) bool {
 	return m.state.Pulse != nil && now.Sub(m.lastPulse) > m.state.Pulse.timeout()/2
 }
 
-// addProbe records the result of an AMQP probe that started at the given time. The result is ignored if a
-// pulse has arrived since then.
-func (m *pulseTracker) addProbe(responded bool, started time.Time) {
-	if m.lastPulse.Before(started) {
-		m.state.ProbeFailed = !responded
+// addProbe records the result of an AMQP probe that started at the given time, and the state of the Erlang VM's
+// threads afterwards. The result is ignored if a pulse has arrived since then.
+func (m *pulseTracker) addProbe(responded bool, threads threadStates, started time.Time) {
+	if !m.lastPulse.Before(started) {
+		return
+	}
+	m.state.ProbeFailed = !responded
+	if !responded && threads.idle() {
+		m.state.FrozenProbes++
+	} else {
+		m.state.FrozenProbes = 0
 	}
 }
 

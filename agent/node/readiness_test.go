@@ -118,14 +118,14 @@ func TestPulseTrackerProbesSilentNode(t *testing.T) {
 	tracker.addPulse(pulseReport{TickSeconds: 4}, start)
 	assert.False(t, tracker.needsProbe(start.Add(2500*time.Millisecond)))
 	assert.True(t, tracker.needsProbe(start.Add(2501*time.Millisecond)))
-	tracker.addProbe(false, start.Add(3*time.Second))
+	tracker.addProbe(false, nil, start.Add(3*time.Second))
 	assert.True(t, tracker.snapshot(start.Add(4*time.Second)).ProbeFailed)
-	tracker.addProbe(true, start.Add(4*time.Second))
+	tracker.addProbe(true, nil, start.Add(4*time.Second))
 	assert.False(t, tracker.snapshot(start.Add(5*time.Second)).ProbeFailed)
-	tracker.addProbe(false, start.Add(5*time.Second))
+	tracker.addProbe(false, nil, start.Add(5*time.Second))
 	tracker.addPulse(pulseReport{TickSeconds: 4}, start.Add(6*time.Second))
 	assert.False(t, tracker.snapshot(start.Add(6*time.Second)).ProbeFailed, "a pulse must clear a failed probe")
-	tracker.addProbe(false, start.Add(5500*time.Millisecond))
+	tracker.addProbe(false, nil, start.Add(5500*time.Millisecond))
 	assert.False(t, tracker.snapshot(start.Add(6*time.Second)).ProbeFailed,
 		"a probe from before the last pulse must be ignored")
 }

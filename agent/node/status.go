@@ -26,14 +26,22 @@ var (
 		nil, nil)
 	clockDesc = prometheus.NewDesc("warren_agent_time_seconds", "Current Unix time on the agent's host.", nil,
 		nil)
+	repairsDesc = prometheus.NewDesc("warren_agent_repairs_total", "Repairs that the agent has attempted.",
+		[]string{"kind"}, nil)
+	problemsDesc = prometheus.NewDesc("warren_agent_problems", "Current problems of the agent's node.",
+		[]string{"kind"}, nil)
+	exhaustedDesc = prometheus.NewDesc("warren_agent_repairs_exhausted",
+		"Current problems that have used up their repair budget.", []string{"kind"}, nil)
 )
 
-// statusStore contains the agent's phase (preparing, running or stopping) and the cluster's metrics, and
-// exports both as a [prometheus.Collector].
+// statusStore contains the agent's phase (preparing, running or stopping), its repairs and the cluster's
+// metrics, and exports them as a [prometheus.Collector].
 type statusStore struct {
-	mu      sync.Mutex
-	status  peer.Status
-	metrics []prometheus.Metric
+	mu       sync.Mutex
+	status   peer.Status
+	metrics  []prometheus.Metric
+	problems []peer.Problem
+	repairs  map[peer.ProblemKind]int
 }
 
 // setPhase updates the phase and its reason.
@@ -59,6 +67,24 @@ func (s *statusStore) setMetrics(metrics []prometheus.Metric) {
 	s.metrics = metrics
 }
 
+func (s *statusStore) setProblems(problems []peer.Problem) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.problems = problems
+}
+
+func (s *statusStore) setRepairs(repairs map[peer.ProblemKind]int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.repairs = repairs
+}
+
+func (s *statusStore) problemsAndRepairs() ([]peer.Problem, map[peer.ProblemKind]int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.problems, s.repairs
+}
+
 // Describe sends no descriptors, which tells the Prometheus registry not to expect a fixed set of metrics.
 // The cluster's metrics vary, depending on which values the agent was able to read.
 func (*statusStore) Describe(chan<- *prometheus.Desc) {}
@@ -82,16 +108,39 @@ func (s *statusStore) Collect(out chan<- prometheus.Metric) {
 	for _, m := range metrics {
 		out <- m
 	}
+	s.collectRepairs(out)
+}
+
+// collectRepairs collects a sample for every kind of problem, so that the first repair is an increase from 0.
+func (s *statusStore) collectRepairs(out chan<- prometheus.Metric) {
+	problems, repairs := s.problemsAndRepairs()
+	current, exhausted := map[peer.ProblemKind]float64{}, map[peer.ProblemKind]float64{}
+	for _, p := range problems {
+		current[p.Kind]++
+		if p.Exhausted {
+			exhausted[p.Kind]++
+		}
+	}
+	for _, kind := range peer.ProblemKinds() {
+		label := string(kind)
+		out <- prometheus.MustNewConstMetric(repairsDesc, prometheus.CounterValue, float64(repairs[kind]), label)
+		out <- prometheus.MustNewConstMetric(problemsDesc, prometheus.GaugeValue, current[kind], label)
+		out <- prometheus.MustNewConstMetric(exhaustedDesc, prometheus.GaugeValue, exhausted[kind], label)
+	}
 }
 
 // status returns the status that is reported to other agents.
 func (a *Agent) status() peer.Status {
 	status := a.store.get()
 	origin := a.data.origin()
+	health := a.healthState()
+	problems, repairs := a.store.problemsAndRepairs()
 	status.Node = &peer.Node{
 		Name: string(a.desired.Self), Booting: status.Phase == peer.Running && !a.hasBooted.Load(),
 		HasData: a.data.initialized(), ClusterID: origin.ClusterID, Version: origin.Version,
-		QueuesStopped: a.healthState().queuesStopped(), FreeDisk: a.data.freeDisk(),
+		QueuesStopped: health.queuesStopped(), FreeDisk: a.data.freeDisk(),
+		Serving: health.serving(), Impairment: health.Inspection.impairment(),
+		Problems: problems[:min(len(problems), peer.MaxProblems)], Repairs: repairs,
 	}
 	return status
 }

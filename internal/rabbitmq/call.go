@@ -9,10 +9,14 @@ import (
 // call calls a function of warren_node.erl on a node, and decodes the return value into result unless
 // result is nil.
 func (c *Client) call(ctx context.Context, node, function string, argument, result any) error {
-	evaluate := func(ctx context.Context, script string) (string, error) {
+	return erlang.Node(function, argument).Run(ctx, c.Evaluator(node), result)
+}
+
+// Evaluator returns the function with which an [erlang.Call] runs on a node.
+func (c *Client) Evaluator(node string) erlang.Evaluator {
+	return func(ctx context.Context, script string) (string, error) {
 		return c.config.Tools.Run(ctx, Command{Tool: CTL, Node: node, Args: []string{"eval"}, Input: script})
 	}
-	return erlang.Node(function, argument).Run(ctx, evaluate, result)
 }
 
 // QuorumGroups returns the replicas of all quorum queues, and the message counts of queues of all types. It

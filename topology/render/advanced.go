@@ -76,6 +76,10 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 		// This module sends health reports, called pulses, to the port of Warren's agent.
 		modules[erlang.NodePulse] = topology.AgentPort
 	}
+	if selfTest.Check(topology.FeatureRepairs) == nil {
+		// This module also runs if repairs are turned off, because HAProxy and the doctor use its findings.
+		modules[erlang.NodeRepair] = topology.InspectionPath
+	}
 	if detectionOf(c).PromptElection && selfTest.Check(topology.FeaturePromptElection) == nil {
 		// This module starts Raft elections as soon as a leader's node is down.
 		modules[erlang.PromptElection] = nil

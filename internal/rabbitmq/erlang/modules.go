@@ -26,6 +26,8 @@ var (
 	lockSource string
 	//go:embed node_pulse.erl
 	pulseSource string
+	//go:embed node_repair.erl
+	repairSource string
 	//go:embed prompt_election.erl
 	electionSource string
 	//go:embed peer_addresses.erl
@@ -39,6 +41,14 @@ var (
 // Node returns a call of a function in warren_node.erl, which observes and changes nodes and replicas.
 func Node(function string, argument any) Call {
 	return Call{module: module{"warren_node", nodeSource}, function: function, argument: argument}
+}
+
+// Repair returns a call of a function in node_repair.erl, which restarts stopped replicas and virtual hosts.
+func Repair(function string, argument any) Call {
+	return Call{
+		module: module{NodeRepair, repairSource}, function: function, argument: argument,
+		dependencies: []module{{NodePulse, pulseSource}},
+	}
 }
 
 // Transfer returns a call of a function in warren_transfer.erl, which moves messages.
@@ -74,6 +84,9 @@ const (
 	// NodePulse reports the node's state to its agent, which is Warren's process in the node's container. Its
 	// argument is the agent's UDP port.
 	NodePulse = "node_pulse"
+	// NodeRepair inspects the node for stopped replicas and virtual hosts. It needs NodePulse. Its argument is
+	// the path of the file from which the agent reads the result.
+	NodeRepair = "node_repair"
 	// PromptElection triggers elections as soon as a leader's node goes down. It takes no argument.
 	PromptElection = "prompt_election"
 	// PeerAddresses caches the addresses of other nodes. Its argument is a list of their host names.
@@ -89,6 +102,7 @@ const (
 func residentModules() map[string]module {
 	return map[string]module{
 		NodePulse:      {NodePulse, pulseSource},
+		NodeRepair:     {NodeRepair, repairSource},
 		PromptElection: {PromptElection, electionSource},
 		PeerAddresses:  {PeerAddresses, addressesSource},
 		QuietLogins:    {QuietLogins, quietLoginsSource},

@@ -9,7 +9,7 @@
 %% the agent reports the node to the load balancers as ready.
 -module(node_pulse).
 
--export([start/1, self_test/1]).
+-export([start/1, stopped_raft_systems/0, self_test/1]).
 %% These are the callbacks of a prometheus_collector.
 -export([collect_mf/2, deregister_cleanup/1]).
 
@@ -97,16 +97,21 @@ runs() ->
 text(#{members := Members, draining := Draining}) ->
     Connected = [node() | nodes()],
     Present = length([N || N <- Members, lists:member(N, Connected)]),
-    Lost = lists:join(",", [io_lib:format("\"~ts\"", [S]) || S <- ?SYSTEMS, runs(), is_lost(S)]),
+    Lost = lists:join(",", [io_lib:format("\"~ts\"", [S]) || S <- stopped_raft_systems()]),
     io_lib:format("{\"tickSeconds\":~b,\"members\":~b,\"present\":~b,\"draining\":~ts,\"lost\":[~ts]}",
                   [application:get_env(kernel, net_ticktime, 60), length(Members), Present, Draining, Lost]).
 
+stopped_raft_systems() ->
+    [System || runs(), System <- ?SYSTEMS, is_lost(System)].
+
 %% is_lost returns true if a Raft system that RabbitMQ started is no longer running. The node then keeps
-%% running without the queues in that system, and nothing restarts them.
+%% running without the queues in that system, and RabbitMQ does not restart them.
 is_lost(System) ->
     try ra_system:fetch(System) of
         #{names := #{wal := Journal, server_sup := Servers}} ->
             whereis(Journal) =:= undefined orelse whereis(Servers) =:= undefined;
+        undefined ->
+            rabbit:is_running();
         _ ->
             false
     catch
@@ -153,7 +158,7 @@ self_test(_) ->
     {standing, [Self], false} = standing(),
     true = prometheus_registry:collector_registeredp(?MODULE),
     #{names := #{wal := _, server_sup := _}} = ra_system:fetch(quorum_queues),
-    false = is_lost(quorum_queues),
+    [] = stopped_raft_systems(),
     [_ | _] = elections(),
     0 = stopped_replicas(),
     [_, _, _] = metrics().

@@ -1,0 +1,132 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"os"
+	"slices"
+	"time"
+
+	"warren/internal/peer"
+	"warren/internal/wait"
+	"warren/topology"
+)
+
+// appState is the state of the RabbitMQ application in a running Erlang VM.
+type appState string
+
+// These are the states that an inspection reports.
+const (
+	appBooting appState = "booting"
+	appRunning appState = "running"
+	appDrained appState = "drained"
+	appStopped appState = "stopped"
+)
+
+// inspection is the report that a node writes every two seconds. See erlang.NodeRepair.
+type inspection struct {
+	State appState `json:"state"`
+	// Limit names a limit that makes the node refuse new clients.
+	Limit    string    `json:"limit"`
+	Problems []problem `json:"problems"`
+	// WrittenAt is the time at which the node wrote the report.
+	WrittenAt time.Time `json:"-"`
+}
+
+// inspectionLifetime is the time after which the problems of an inspection are no longer relied on.
+const inspectionLifetime = time.Minute
+
+// inspectionTracker follows the problems of a node from one inspection to the next. The zero value is ready to
+// use.
+type inspectionTracker struct {
+	last inspection
+	// flagSetByDrain is true from a drain until the maintenance flag is cleared. Such a flag is not stale, even
+	// if someone has resumed the node's listeners.
+	flagSetByDrain bool
+}
+
+// add records an inspection, unless it has been recorded already.
+func (t *inspectionTracker) add(next inspection) {
+	if next.WrittenAt.Equal(t.last.WrittenAt) {
+		return
+	}
+	hasFlag := slices.ContainsFunc(next.Problems, func(p problem) bool {
+		return p.Kind == peer.StaleMaintenanceFlag
+	})
+	t.flagSetByDrain = next.State == appDrained || (t.flagSetByDrain && hasFlag)
+	if t.flagSetByDrain {
+		next.State = appDrained
+		next.Problems = nil
+	}
+
+	sightings := map[string]int{}
+	for _, p := range t.last.Problems {
+		sightings[p.key()] = p.Sightings
+	}
+	for i, p := range next.Problems {
+		next.Problems[i].Sightings = sightings[p.key()] + 1
+	}
+	t.last = next
+}
+
+// current returns the last inspection. An old inspection only keeps its state, so that a node that freezes
+// while it is drained still counts as drained.
+func (t *inspectionTracker) current(now time.Time) inspection {
+	if now.Sub(t.last.WrittenAt) > inspectionLifetime {
+		return inspection{State: t.last.State}
+	}
+	return t.last
+}
+
+// impairment returns the clients that the node cannot serve. A replica only counts once it is confirmed to
+// have stopped, because it is also missing for a moment while its queue is declared or deleted.
+func (i inspection) impairment() peer.Impairment {
+	impairment := peer.Impairment{Limit: i.Limit}
+	for _, p := range i.Problems {
+		switch {
+		case p.Kind == peer.VHostStopped:
+			impairment.StoppedVHosts++
+		case p.Kind == peer.ReplicaStopped && p.confirmed():
+			impairment.StoppedReplicas++
+		}
+	}
+	return impairment
+}
+
+// followInspections reads the node's inspections until ctx is done. While the node is impaired, it also asks
+// the other nodes whether they would serve new clients better.
+func (a *Agent) followInspections(ctx context.Context) {
+	const interval = time.Second
+	for wait.Sleep(ctx, interval) == nil {
+		// The file is missing until the node has booted, and is incomplete while it is being written.
+		if next, err := readInspection(topology.InspectionPath); err == nil {
+			a.health.mu.Lock()
+			a.health.inspections.add(next)
+			a.health.mu.Unlock()
+		}
+
+		var peers []peer.Impairment
+		if a.healthState().Inspection.impairment() != (peer.Impairment{}) {
+			peers = a.servingPeers(ctx)
+		}
+		a.health.mu.Lock()
+		a.health.servingPeers = peers
+		a.health.mu.Unlock()
+	}
+}
+
+func readInspection(path string) (inspection, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return inspection{}, err
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return inspection{}, err
+	}
+	result := inspection{WrittenAt: info.ModTime()}
+	if err := json.Unmarshal(text, &result); err != nil {
+		return inspection{}, err
+	}
+	return result, nil
+}

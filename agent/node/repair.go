@@ -1,0 +1,139 @@
+package node
+
+import (
+	"fmt"
+	"time"
+
+	"warren/internal/peer"
+)
+
+// This file decides which problems the agent repairs, without any I/O. supervisor.go makes the observations
+// and carries out the repairs.
+
+const (
+	// repairBudget is the number of times that one problem may be repaired within repairWindow. A problem that
+	// keeps coming back needs a person.
+	repairBudget = 5
+	repairWindow = time.Hour
+	// firstBackoff is the pause after the first repair of a problem. It doubles with each further repair.
+	firstBackoff = 5 * time.Second
+)
+
+// requiredSightings is the number of consecutive observations that confirm each kind of problem. The agent
+// counts observations instead of measuring time, so that the time during which its container is paused does
+// not count.
+var requiredSightings = map[peer.ProblemKind]int{
+	// Inspections are 2 s apart. RabbitMQ's own supervisors get the first chance.
+	peer.ReplicaStopped:       3,
+	peer.VHostStopped:         3,
+	peer.StaleMaintenanceFlag: 5,
+	peer.RaftSystemStopped:    5,
+	// A failed probe takes 2 s.
+	peer.VMFrozen: 50,
+	// Samples of a boot are bootSampleInterval apart.
+	peer.BootStalled: 8,
+}
+
+// problem is a failure of the node, together with the evidence for it.
+type problem struct {
+	peer.Problem
+	// ID distinguishes the problems of one kind. For a replica it is Ra's UID, so a rebuilt replica has a new
+	// budget.
+	ID string `json:"id"`
+	// Sightings is the number of consecutive observations that have shown the problem.
+	Sightings int `json:"-"`
+}
+
+// key identifies the problem across restarts of the node.
+func (p problem) key() string { return string(p.Kind) + ":" + p.ID }
+
+// confirmed reports whether the problem has lasted too long to be a part of normal operation.
+func (p problem) confirmed() bool { return p.Sightings >= requiredSightings[p.Kind] }
+
+// needsNodeRestart reports whether the repair is a restart of the whole node.
+func (p problem) needsNodeRestart() bool { return p.Kind == peer.RaftSystemStopped || p.isHang() }
+
+// isHang reports whether the problem is inferred from a lack of activity.
+func (p problem) isHang() bool { return p.Kind == peer.VMFrozen || p.Kind == peer.BootStalled }
+
+// situation contains everything that the decision about repairs depends on.
+type situation struct {
+	Now      time.Time
+	Problems []problem
+	History  repairHistory
+	// Disabled is true if warren:autoRepair is false.
+	Disabled bool
+	// OutOfService is true if the node is stopping, or if someone has drained it or run `rabbitmqctl stop_app`.
+	OutOfService bool
+	// InMinority is true if the node is not connected to a majority, so that its metadata may be outdated.
+	InMinority bool
+
+	// The remaining fields are expensive to observe, so they are only set when a repair would otherwise be due.
+
+	// DiskError is set if the node's disk is full, or a test write has failed.
+	DiskError error
+	// NoPeerServes is true if no other node is known to be serving clients.
+	NoPeerServes bool
+	// RestartError is set if a restart of the node would drop messages, or turned out to be unnecessary.
+	RestartError error
+}
+
+// repairPlan is the decision about a node's problems.
+type repairPlan struct {
+	// Problems contains the confirmed problems, each with its attempts and its obstacle.
+	Problems []problem
+	// Due contains the problems to repair now.
+	Due []problem
+}
+
+// planRepairs decides which problems to repair now.
+func planRepairs(s situation) repairPlan {
+	var plan repairPlan
+	for _, p := range s.Problems {
+		if !p.confirmed() {
+			continue
+		}
+		attempts := s.History.recentAttempts(p.key(), s.Now)
+		p.Attempts = len(attempts)
+		p.Exhausted = p.Attempts >= repairBudget
+		p.Obstacle = s.obstacleTo(p)
+		plan.Problems = append(plan.Problems, p)
+		if p.Obstacle == "" && backoffHasPassed(attempts, s.Now) {
+			plan.Due = append(plan.Due, p)
+		}
+	}
+	return plan
+}
+
+// obstacleTo returns the reason not to repair a problem, or an empty string if there is no such reason.
+func (s situation) obstacleTo(p problem) string {
+	switch {
+	case p.Exhausted:
+		return fmt.Sprintf("%d repairs within an hour have not helped", p.Attempts)
+	case p.Obstacle != "":
+		return p.Obstacle
+	case s.Disabled:
+		return "automatic repairs are turned off"
+	case s.OutOfService:
+		return "the node has been taken out of service"
+	case s.InMinority && !p.needsNodeRestart():
+		return "the node is not connected to a majority of the cluster"
+	case s.DiskError != nil:
+		return s.DiskError.Error()
+	case s.NoPeerServes && p.isHang():
+		return "no other node is serving clients, so the cause may be outside this node"
+	case s.RestartError != nil && p.needsNodeRestart():
+		return s.RestartError.Error()
+	default:
+		return ""
+	}
+}
+
+// backoffHasPassed reports whether the pause after the last of the given attempts is over.
+func backoffHasPassed(attempts []time.Time, now time.Time) bool {
+	if len(attempts) == 0 {
+		return true
+	}
+	last := len(attempts) - 1
+	return now.Sub(attempts[last]).Abs() >= firstBackoff<<last
+}

@@ -1,0 +1,155 @@
+package node
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/peer"
+)
+
+func confirmedProblem(kind peer.ProblemKind) problem {
+	return problem{Problem: peer.Problem{Kind: kind}, Sightings: requiredSightings[kind]}
+}
+
+func TestWhichProblemsAreRepaired(t *testing.T) {
+	inNode := []peer.ProblemKind{peer.ReplicaStopped, peer.VHostStopped, peer.StaleMaintenanceFlag}
+	for name, test := range map[string]struct {
+		situation situation
+		repaired  []peer.ProblemKind
+	}{
+		"no obstacle":       {situation{}, peer.ProblemKinds()},
+		"turned off":        {situation{Disabled: true}, nil},
+		"out of service":    {situation{OutOfService: true}, nil},
+		"a full disk":       {situation{DiskError: errors.New("full")}, nil},
+		"an unsafe restart": {situation{RestartError: errors.New("over the limit")}, inNode},
+		"no serving peer":   {situation{NoPeerServes: true}, append(inNode, peer.RaftSystemStopped)},
+		"in a minority": {
+			situation{InMinority: true}, []peer.ProblemKind{peer.RaftSystemStopped, peer.VMFrozen, peer.BootStalled},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var repaired []peer.ProblemKind
+			for _, kind := range peer.ProblemKinds() {
+				test.situation.Problems = []problem{confirmedProblem(kind)}
+				plan := planRepairs(test.situation)
+				require.Len(t, plan.Problems, 1, "a problem is always reported")
+				if len(plan.Due) > 0 {
+					repaired = append(repaired, kind)
+				} else {
+					assert.NotEmpty(t, plan.Problems[0].Obstacle)
+				}
+			}
+			assert.Equal(t, test.repaired, repaired)
+		})
+	}
+}
+
+func TestABriefProblemIsNotRepaired(t *testing.T) {
+	for _, kind := range peer.ProblemKinds() {
+		p := confirmedProblem(kind)
+		p.Sightings = 1
+		assert.Zero(t, planRepairs(situation{Problems: []problem{p}}), kind)
+	}
+}
+
+func TestTheBudgetSurvivesRestarts(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "repairs.json")
+	start := time.Now()
+	var attempts []int
+	for second := range 3601 {
+		history, err := readRepairHistory(path)
+		require.NoError(t, err)
+		now := start.Add(time.Duration(second) * time.Second)
+		plan := planRepairs(situation{Now: now, History: history, Problems: []problem{confirmedProblem(peer.VMFrozen)}})
+		require.Equal(t, second > 75 && second < 3600, plan.Problems[0].Exhausted, second)
+		if len(plan.Due) > 0 {
+			attempts = append(attempts, second)
+			require.NoError(t, history.withAttempts(plan.Due, now).write(path))
+		}
+	}
+	assert.Equal(t, []int{0, 5, 15, 35, 75, 3600}, attempts)
+}
+
+func TestInspectionsAreCountedOnce(t *testing.T) {
+	var tracker inspectionTracker
+	add := func(second int64, state appState, kinds ...peer.ProblemKind) inspection {
+		next := inspection{State: state, WrittenAt: time.Unix(second, 0)}
+		for _, kind := range kinds {
+			next.Problems = append(next.Problems, problem{Problem: peer.Problem{Kind: kind}})
+		}
+		tracker.add(next)
+		return tracker.current(next.WrittenAt)
+	}
+	add(1, appRunning, peer.VHostStopped)
+	assert.Equal(t, 1, add(1, appRunning, peer.VHostStopped).Problems[0].Sightings)
+	assert.Equal(t, 2, add(2, appRunning, peer.VHostStopped).Problems[0].Sightings)
+	assert.Empty(t, tracker.current(time.Unix(100, 0)).Problems, "the inspection has expired")
+
+	add(3, appDrained)
+	assert.Empty(t, add(4, appRunning, peer.StaleMaintenanceFlag, peer.ReplicaStopped).Problems,
+		"resuming the listeners does not end a drain")
+	assert.Len(t, add(5, appRunning, peer.ReplicaStopped).Problems, 1, "a revive has skipped a replica")
+}
+
+func TestOnlyABootThatStandsStillIsAProblem(t *testing.T) {
+	for name, test := range map[string]struct {
+		change   func(sample *diagnostics, i int)
+		repaired bool
+	}{
+		"stuck":       {func(*diagnostics, int) {}, true},
+		"computing":   {func(d *diagnostics, i int) { d.Busy = i%5 == 0 }, false},
+		"catching up": {func(d *diagnostics, i int) { d.RaftIndex = int64(i / 5) }, false},
+		"moving on":   {func(d *diagnostics, i int) { d.Waiting = make([]string, i/5) }, false},
+		"cut off":     {func(d *diagnostics, _ int) { d.Peers = nil }, false},
+		"finished":    {func(d *diagnostics, _ int) { d.Booting = false }, false},
+		"too slow":    {func(d *diagnostics, _ int) { d.Err, d.Threads = assert.AnError, threadStates{"S": 9} }, false},
+		"frozen":      {func(d *diagnostics, _ int) { d.Err, d.Threads = assert.AnError, threadStates{"T": 9} }, true},
+	} {
+		var tracker bootTracker
+		for i := range 100 {
+			sample := diagnostics{Booting: true, Waiting: []string{"global:sync"}, Peers: []string{"rabbit@rabbit2"}}
+			test.change(&sample, i)
+			tracker.add(sample)
+		}
+		plan := planRepairs(situation{Problems: []problem{tracker.problem()}})
+		assert.Equal(t, test.repaired, len(plan.Due) > 0, name)
+	}
+}
+
+func TestASlowVMIsNotFrozen(t *testing.T) {
+	for state, probes := range map[string]int{"T": 2, "S": 2, "R": 0, "D": 0} {
+		proc := t.TempDir()
+		require.NoError(t, os.MkdirAll(proc+"/7/task/8", 0o700))
+		require.NoError(t, os.WriteFile(proc+"/7/cmdline", []byte("beam.smp\x00"+startupScriptPath), 0o600))
+		require.NoError(t, os.WriteFile(proc+"/7/task/8/stat", []byte("8 (a (b) c) "+state+" 1 1"), 0o600))
+		var tracker pulseTracker
+		tracker.addProbe(false, vmThreads(proc), time.Now())
+		tracker.addProbe(false, vmThreads(proc), time.Now())
+		assert.Equal(t, probes, tracker.state.FrozenProbes, state)
+		tracker.addPulse(pulseReport{}, time.Now())
+		assert.Zero(t, tracker.state.FrozenProbes)
+	}
+}
+
+func TestTheLeastImpairedNodesStayInService(t *testing.T) {
+	mildestFirst := []inspection{
+		{},
+		{Problems: []problem{confirmedProblem(peer.ReplicaStopped)}},
+		{Problems: []problem{confirmedProblem(peer.ReplicaStopped), confirmedProblem(peer.ReplicaStopped)}},
+		{Problems: []problem{confirmedProblem(peer.VHostStopped)}},
+		{Limit: "connection_max"},
+	}
+	for i, own := range mildestFirst {
+		assert.Equal(t, stateReady, readinessOf(healthState{Inspection: own}).State, "no other node is serving")
+		for j, other := range mildestFirst {
+			got := readinessOf(healthState{Inspection: own, ServingPeers: []peer.Impairment{other.impairment()}})
+			assert.Equal(t, j < i, got.State == stateDrain, "%d beside %d", i, j)
+		}
+	}
+}

@@ -1,0 +1,253 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"time"
+
+	"warren/internal/observe"
+	"warren/internal/peer"
+	"warren/internal/plan"
+	"warren/internal/rabbitmq/erlang"
+	"warren/internal/wait"
+	"warren/topology"
+)
+
+const (
+	// superviseInterval is the time between two decisions about repairs.
+	superviseInterval = time.Second
+	// recheckInterval is the additional pause after a restart of the node has turned out to be unsafe or
+	// unnecessary. Finding that out takes a second of CPU time.
+	recheckInterval = 20 * time.Second
+	// brokenShutdownTimeout is how long a node without its Raft system may take to shut down before it is killed.
+	// Its connections wait for queues that no longer exist.
+	brokenShutdownTimeout = 20 * time.Second
+)
+
+// supervisor observes the problems of a node, and carries out the repairs that planRepairs decides on.
+type supervisor struct {
+	*Agent
+	history repairHistory
+	// failures maps the keys of current problems to the error of their last repair.
+	failures map[string]string
+	// obstacles maps the keys of current problems to the obstacle that was last logged.
+	obstacles map[string]string
+}
+
+// newSupervisor returns a supervisor that continues the history on the node's volume.
+func newSupervisor(a *Agent) *supervisor {
+	history, err := readRepairHistory(a.data.repairsFile())
+	if err != nil {
+		a.log.Warn("cannot read the history of repairs, and starting a new history", "error", err)
+	}
+	a.store.setRepairs(history.Totals)
+	return &supervisor{Agent: a, history: history}
+}
+
+// run repairs the node until ctx is done, or until the node must be restarted. In that case, it sends the
+// reason to restart.
+func (s *supervisor) run(ctx context.Context, restart chan<- peer.ProblemKind) {
+	for wait.Sleep(ctx, superviseInterval) == nil {
+		due := s.decide(ctx)
+		if len(due) == 0 {
+			continue
+		}
+		// An attempt is recorded before it is made, so that it counts even if it kills the node.
+		if err := s.recordAttempts(due); err != nil {
+			s.log.Warn("cannot record a repair, and postponing it", "error", err)
+			continue
+		}
+		if i := slices.IndexFunc(due, problem.needsNodeRestart); i >= 0 {
+			restart <- due[i].Kind
+			return
+		}
+		s.repair(ctx, due)
+	}
+}
+
+// decide observes the node, publishes its problems, and returns the problems to repair now.
+func (s *supervisor) decide(ctx context.Context) []problem {
+	var current situation
+	s.observe(&current)
+	repairs := planRepairs(current)
+	if checked := repairs.Due; len(checked) > 0 {
+		s.checkSafety(ctx, &current, checked)
+		// The checks take time, during which the node may have recovered or been drained.
+		s.observe(&current)
+		repairs = planRepairs(current)
+		repairs.Due = slices.DeleteFunc(repairs.Due, func(p problem) bool {
+			return !slices.ContainsFunc(checked, func(c problem) bool { return c.Kind == p.Kind })
+		})
+	}
+	s.publish(repairs.Problems)
+	if current.RestartError != nil && len(repairs.Due) == 0 {
+		_ = wait.Sleep(ctx, recheckInterval) // The caller checks ctx.
+	}
+	return repairs.Due
+}
+
+// observe fills in the parts of a situation that the agent has in memory.
+func (s *supervisor) observe(current *situation) {
+	health := s.healthState()
+	current.Now = time.Now()
+	current.History = s.history
+	current.Disabled = os.Getenv(topology.AutoRepairVariable) == "false"
+	current.OutOfService = health.Stopping || health.Inspection.State == appDrained ||
+		health.Inspection.State == appStopped
+	current.InMinority = health.Pulse != nil && health.Pulse.inMinority()
+	current.Problems = append(slices.Clone(health.Inspection.Problems),
+		problem{Problem: peer.Problem{Kind: peer.VMFrozen}, Sightings: health.FrozenProbes})
+	if s.isBooting() {
+		current.Problems = append(current.Problems, health.Boot.problem())
+	}
+}
+
+// checkSafety fills in the parts of a situation that must be checked before the given repairs. It also logs
+// the diagnostics that a restart of the node would destroy.
+func (s *supervisor) checkSafety(ctx context.Context, current *situation, due []problem) {
+	current.DiskError = s.checkDisk()
+	i := slices.IndexFunc(due, problem.needsNodeRestart)
+	if i < 0 || current.DiskError != nil {
+		return
+	}
+	p := due[i]
+	current.NoPeerServes = p.isHang() && len(s.servingPeers(ctx)) == 0
+	if current.NoPeerServes {
+		return
+	}
+
+	sample := s.diagnose(ctx)
+	s.problemLog(p).Warn("diagnostics", "node", sample, "freeDisk", s.data.freeDisk())
+	switch {
+	case p.Kind == peer.VMFrozen && sample.Err == nil:
+		current.RestartError = errors.New("the Erlang VM still responds to commands")
+	case p.Kind == peer.BootStalled && !standsStill(s.healthState().Boot.last, sample):
+		current.RestartError = errors.New("the boot has made progress")
+	case p.Kind == peer.RaftSystemStopped:
+		current.RestartError = s.checkLengthLimits(ctx, p)
+	}
+}
+
+// checkDisk returns an error unless the node's disk has room for a recovery, and a file can be written and
+// synced.
+func (s *supervisor) checkDisk() error {
+	if needed := s.data.spaceForRecovery(); s.data.freeDisk() < needed {
+		return fmt.Errorf("the disk has less than %d MiB free", needed>>20)
+	}
+	if err := s.history.write(s.data.repairsFile()); err != nil {
+		return fmt.Errorf("a test write to the disk has failed: %w", err)
+	}
+	return nil
+}
+
+// metadataRaftSystem is the Raft system that contains the metadata store.
+const metadataRaftSystem = "coordination"
+
+// checkLengthLimits returns an error if a restart would make a classic queue drop messages that could still be
+// consumed. Without the metadata store, the node's queues can be neither listed nor consumed, so a person could
+// only restart the node too.
+func (s *supervisor) checkLengthLimits(ctx context.Context, p problem) error {
+	var queues []plan.QueueID
+	err := erlang.Node("queues_over_limit", nil).Run(ctx, s.rabbit.Evaluator(string(s.desired.Self)), &queues)
+	switch {
+	case err != nil && p.Name == metadataRaftSystem:
+		s.log.Warn("cannot check the length limits of classic queues without the metadata store", "error", err)
+		return nil
+	case err != nil:
+		return fmt.Errorf("the length limits of classic queues cannot be checked: %w", err)
+	case len(queues) > 0:
+		return observe.OverLimitError(queues)
+	default:
+		return nil
+	}
+}
+
+// recordAttempts adds repairs to the history, the metrics and the log.
+func (s *supervisor) recordAttempts(due []problem) error {
+	history := s.history.withAttempts(due, time.Now())
+	if err := history.write(s.data.repairsFile()); err != nil {
+		return err
+	}
+	s.history = history
+	s.store.setRepairs(history.Totals)
+	for _, p := range due {
+		s.problemLog(p).Warn("repairing", "attempt", p.Attempts+1, "budget", repairBudget)
+	}
+	return nil
+}
+
+// repair makes the repairs that take place inside the running node.
+func (s *supervisor) repair(ctx context.Context, due []problem) {
+	var failed []struct {
+		problem
+		Error string `json:"error"`
+	}
+	err := erlang.Repair("repair", due).Run(ctx, s.rabbit.Evaluator(string(s.desired.Self)), &failed)
+	if err != nil {
+		s.log.Warn("the repair has failed", "error", err)
+	}
+	for _, p := range failed {
+		s.problemLog(p.problem).Warn("the repair has failed", "error", p.Error)
+		s.failures[p.key()] = p.Error
+	}
+
+	// Until the next inspection, the repaired problems would still be reported, and use up their budget.
+	finished := time.Now()
+	_ = wait.Within(ctx, inspectionLifetime, superviseInterval, "the next inspection", func(context.Context) error {
+		if s.healthState().Inspection.WrittenAt.Before(finished) {
+			return errors.New("the last inspection is older than the repair")
+		}
+		return nil
+	}) // After this timeout, the old inspection has expired.
+}
+
+// publish puts the problems into the agent's status and metrics, and logs each new obstacle.
+func (s *supervisor) publish(problems []problem) {
+	failures, obstacles := map[string]string{}, map[string]string{}
+	var blocked, pending []peer.Problem
+	for _, p := range problems {
+		key := p.key()
+		failures[key], obstacles[key] = s.failures[key], p.Obstacle
+		p.Detail = cmp.Or(p.Detail, failures[key])
+		if p.Obstacle == "" {
+			pending = append(pending, p.Problem)
+			continue
+		}
+		blocked = append(blocked, p.Problem)
+		if p.Obstacle != s.obstacles[key] {
+			s.problemLog(p).Warn("not repairing", "reason", p.Obstacle)
+		}
+	}
+	s.failures, s.obstacles = failures, obstacles
+	s.store.setProblems(append(blocked, pending...))
+}
+
+// problemLog returns a logger whose entries name a problem.
+func (s *supervisor) problemLog(p problem) *slog.Logger {
+	log := s.log.With("kind", p.Kind)
+	if p.VHost != "" {
+		log = log.With("vhost", p.VHost)
+	}
+	if p.Name != "" {
+		log = log.With("name", p.Name)
+	}
+	return log
+}
+
+// exitForRepair returns the error with which the agent exits, so that the Docker engine restarts the container.
+// The exit kills the Erlang VM. A VM that still works first gets a chance to close its files and connections.
+func (a *Agent) exitForRepair(ctx context.Context, reason peer.ProblemKind) error {
+	if reason == peer.RaftSystemStopped {
+		ctx, cancel := context.WithTimeout(ctx, brokenShutdownTimeout)
+		defer cancel()
+		if err := a.Stop(ctx); err != nil {
+			a.log.Warn("killing RabbitMQ", "error", err)
+		}
+	}
+	return fmt.Errorf("restarting the node as a repair: %s", reason)
+}

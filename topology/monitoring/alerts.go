@@ -381,6 +381,67 @@ func agentRules(s Stack) []Rule {
 	}
 }
 
+// repairCount is the number of repairs that an agent has attempted, by kind.
+const repairCount = `warren_agent_repairs_total{job="warren"}`
+
+// periodsWithRepairs counts the five-minute periods of the last hour in which an agent has attempted repairs.
+//
+// It compares the latest samples instead of using increase. A repair that restarts the node interrupts the
+// series, and increase would miss that repair if the gap included the start of a period.
+const periodsWithRepairs = `count_over_time((last_over_time(` + repairCount + `[5m])` +
+	` > last_over_time(` + repairCount + `[15m] offset 5m))[1h:5m])`
+
+// repairRules returns the alerts about the problems that the agents repair.
+func repairRules(s Stack) []Rule {
+	repairLogCommand := "warren logs --node {{ $labels.agent }} --since 70m --stack " + s.Name
+	return []Rule{
+		{
+			// The other kinds of problems fire NodeDown, ServerDown or ReplicasOffline if they persist. A virtual
+			// host that has stopped on all nodes fires none of these, because the load balancers keep the nodes.
+			Name:     "VirtualHostDown",
+			When:     "a virtual host has stopped on a running node",
+			Expr:     `warren_agent_problems{job="warren",kind="vhost-stopped"} > 0`,
+			For:      restartGracePeriod,
+			Severity: Critical,
+			Summary:  "{{ $value }} virtual hosts are not running on node {{ $labels.agent }}.",
+			Description: "The node refuses the clients of these virtual hosts, and their classic queues on the " +
+				"node are unavailable. Either the node's agent could not restart them, or automatic repairs are " +
+				"turned off.",
+			Fix: []string{s.doctorCommand(), logsCommand},
+		},
+		{
+			// The rule counts periods instead of repairs, because a single incident can need several attempts for
+			// each of a thousand replicas. Such an incident can extend into a second period.
+			Name: "RepairsRepeated",
+			When: "a node has needed the same kind of [repair](repairs.md) in at least three five-minute periods " +
+				"of the last hour",
+			Expr:     periodsWithRepairs + ` > 2`,
+			For:      immediately,
+			Severity: Warning,
+			Summary:  "Node {{ $labels.agent }} keeps needing repairs of the kind {{ $labels.kind }}.",
+			Description: "The node's agent repairs the problem, but the problem keeps coming back, and can " +
+				"interrupt clients each time. The cause, such as a failing disk, is still there. The node's log " +
+				"shows what happened before each line that contains \"repairing\".",
+			Fix: []string{s.doctorCommand(), repairLogCommand},
+		},
+		{
+			// The delay gives the last attempt time to take effect.
+			Name:     "RepairBudgetExhausted",
+			When:     "a problem remains after all the [repair attempts](repairs.md) that are allowed in an hour",
+			Expr:     `warren_agent_repairs_exhausted{job="warren"} > 0`,
+			For:      afterThreeScrapes,
+			Severity: Warning,
+			Summary:  "Node {{ $labels.agent }} cannot repair {{ $value }} problems of the kind {{ $labels.kind }}.",
+			Description: "The repairs have not helped, so the node's agent has stopped trying for up to an hour. " +
+				"It has not deleted anything. If a replica cannot start, for example because a file is corrupted, " +
+				"`warren up` rebuilds it, provided that a majority of the queue's replicas is healthy.",
+			Fix:        []string{s.doctorCommand(), repairLogCommand},
+			Inhibits:   []string{"RepairsRepeated"},
+			InhibitsOn: []string{"agent", "kind"},
+		},
+	}
+}
+
 // certificateSecondsLeft is the number of seconds until a certificate expires.
 const certificateSecondsLeft = `min by (host) (warren_certificate_ends_seconds{job="warren"}) - time()`
 

@@ -148,6 +148,16 @@ func nodePanels() []Panel {
 			}},
 		},
 		{
+			Title: "Automatic repairs", Unit: Count,
+			Help:    "The total number of attempted repairs. A line that keeps rising indicates a recurring problem.",
+			Queries: []Query{{`sum by (agent) (` + repairCount + `)`, "{{agent}}"}},
+		},
+		{
+			Title: "Problems that need repair", Unit: Count,
+			Help:    "Stopped replicas, stopped virtual hosts and similar problems. Run warren doctor if they persist.",
+			Queries: []Query{{`sum by (agent) (warren_agent_problems{job="warren"})`, "{{agent}}"}},
+		},
+		{
 			Title: "Scrape duration", Help: "How long a node takes to report its metrics.", Unit: Seconds,
 			Queries: []Query{{`scrape_duration_seconds{job="rabbitmq"}`, "{{node}}"}},
 		},

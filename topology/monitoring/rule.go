@@ -73,8 +73,7 @@ const (
 // Rules returns the alerts of a stack.
 func Rules(s Stack) []Rule {
 	rules := slices.Concat(nodeRules(s), resourceRules(s), queueRules(s), monitoredQueueRules(s),
-		balancerRules(s),
-		agentRules(s), certificateRules(s))
+		balancerRules(s), agentRules(s), repairRules(s), certificateRules(s))
 	// Only an external Prometheus has a Prefix, and it is responsible for monitoring itself.
 	if s.Prefix == "" {
 		rules = append(rules, selfMonitoringRules(s)...)

@@ -29,7 +29,8 @@ const (
 	RunbookTooFewReplicas = "The queue tolerates fewer node failures than it should. Either it was " +
 		"declared while nodes were missing, or a node has lost its replica."
 	RunbookReplicaOffline = "The queue keeps working as long as a majority of its replicas is online. " +
-		"Until all replicas are back, it tolerates fewer node failures than it should."
+		"Until all replicas are back, it tolerates fewer node failures than it should. Consumers that are " +
+		"connected to a node whose replica has stopped receive nothing."
 	RunbookQueueDown = "A classic queue is available only while its node is running. Its messages are " +
 		"stored only on that node's disk."
 	RunbookNobodyConsumes = "The queue contains messages but has no consumers. The messages stay in the " +
@@ -42,7 +43,8 @@ const (
 const (
 	RunbookLoadBalancerDown = "Clients that use only this load balancer cannot connect. Clients that can " +
 		"also use another load balancer, or connect to the nodes directly, are not cut off."
-	RunbookServerDown = "The node is working, but the load balancer is not sending clients to it. The " +
+	RunbookServerDown = "The node is running, but the load balancer is not sending clients to it. The " +
+		"node may have a stopped replica or virtual host, or may have reached a limit. Otherwise, the " +
 		"health check may be failing, the node's name may resolve to an old address, or the network between the " +
 		"two may be down. It is also possible that the node has just come back and the load balancer has not " +
 		"noticed yet."

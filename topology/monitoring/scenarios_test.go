@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"time"
+
+	"warren/internal/peer"
 )
 
 // scenario describes how the metrics of a three-node stack change over time, and which alerts must fire
@@ -61,6 +63,11 @@ func certificateWarning(host string) string {
 // backupSeries returns a series about the backup task.
 func backupSeries(metric string) string {
 	return agentSeries("warren_task_"+metric, "rabbit1", `,task="backup"`)
+}
+
+// repairSeries returns a series about one kind of problem on the node rabbit2.
+func repairSeries(metric string, kind peer.ProblemKind) string {
+	return agentSeries("warren_agent_"+metric, "rabbit2", fmt.Sprintf(`,kind="%s"`, kind))
 }
 
 // queueSeries returns a series of the monitored queue "orders".
@@ -124,6 +131,9 @@ func healthySeries() map[string]string {
 	series[agentSeries("warren_agent_time_seconds", "rabbit1", "")] = always("0+5")
 	for _, state := range []string{"without_leader", "down", "lacking_replicas", "with_offline_replicas"} {
 		series[agentSeries("warren_queues_"+state, "rabbit1", "")] = always("0")
+	}
+	for _, metric := range []string{"repairs_total", "repairs_exhausted", "problems"} {
+		series[repairSeries(metric, peer.VHostStopped)] = always("0")
 	}
 	series[queueSeries("consumers")] = always("1")
 	series[queueSeries("messages_ready")] = always("3")
@@ -569,6 +579,77 @@ var scenarios = []scenario{
 		changes:    map[string]string{agentSeries("warren_agent_time_seconds", "rabbit1", ""): always("-2+5")},
 		firing:     map[time.Duration][]string{3 * time.Minute: nil},
 		nearMisses: []string{"ClockSkew"},
+	},
+	{
+		name: "a virtual host stays stopped",
+		changes: map[string]string{
+			repairSeries("problems", peer.VHostStopped): stepAfterOneMinute("0", "1"),
+		},
+		firing: map[time.Duration][]string{
+			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"VirtualHostDown"},
+		},
+	},
+	{
+		name: "a virtual host stops and is restarted",
+		changes: map[string]string{
+			repairSeries("problems", peer.VHostStopped): "0x11 1x2 " + always("0"),
+		},
+		firing:     map[time.Duration][]string{time.Minute + 5*time.Second: nil, 4 * time.Minute: nil},
+		nearMisses: []string{"VirtualHostDown"},
+	},
+	{
+		name: "a replica crashes three times, and then keeps running",
+		changes: map[string]string{
+			// The repairs happen after 1, 11 and 21 minutes.
+			repairSeries("repairs_total", peer.ReplicaStopped): "0x11 1x119 2x119 " + always("3"),
+		},
+		firing: map[time.Duration][]string{
+			20 * time.Minute: nil, 26 * time.Minute: {"RepairsRepeated"}, 66 * time.Minute: nil,
+		},
+	},
+	{
+		name: "a frozen node is restarted three times",
+		changes: map[string]string{
+			// The agent cannot be scraped during the restarts, which include the minutes 5, 10 and 15.
+			repairSeries("repairs_total", peer.VMFrozen): "0x57 stale _x5 1x53 stale _x5 2x53 stale _x5 " +
+				always("3"),
+		},
+		firing: map[time.Duration][]string{16 * time.Minute: nil, 21 * time.Minute: {"RepairsRepeated"}},
+	},
+	{
+		name: "one incident needs a thousand repairs",
+		changes: map[string]string{
+			// The repairs begin after four minutes, and take more than three minutes.
+			repairSeries("repairs_total", peer.ReplicaStopped): "0x47 0+25x40 " + always("1000"),
+		},
+		firing:     map[time.Duration][]string{6 * time.Minute: nil, 16 * time.Minute: nil},
+		nearMisses: []string{"RepairsRepeated"},
+	},
+	{
+		name: "a node that was repaired long ago is restarted twice, and then replaced",
+		changes: map[string]string{
+			repairSeries("repairs_total", peer.ReplicaStopped): "7x57 stale _x5 7x53 stale _x5 7x53 stale _x5 " +
+				always("0"),
+		},
+		firing:     map[time.Duration][]string{21 * time.Minute: nil},
+		nearMisses: []string{"RepairsRepeated"},
+	},
+	{
+		name: "a replica cannot be restarted",
+		changes: map[string]string{
+			repairSeries("repairs_exhausted", peer.ReplicaStopped): stepAfterOneMinute("0", "1"),
+		},
+		firing: map[time.Duration][]string{
+			time.Minute + 10*time.Second: nil, time.Minute + 20*time.Second: {"RepairBudgetExhausted"},
+		},
+	},
+	{
+		name: "the last allowed repair succeeds",
+		changes: map[string]string{
+			repairSeries("repairs_exhausted", peer.ReplicaStopped): "0x11 1 " + always("0"),
+		},
+		firing:     map[time.Duration][]string{time.Minute: nil, 2 * time.Minute: nil},
+		nearMisses: []string{"RepairBudgetExhausted"},
 	},
 	{
 		name: "the next backup is overdue",

@@ -222,8 +222,11 @@ func CheckAlerts(
 // environmentAlerts are never caused by a fault, but can legitimately fire at any time because of the
 // machine or its surroundings. For example, another process may fill the disk, or an alert receiver may not
 // respond. The unit tests of the rules check that these alerts do not fire without cause.
+//
+// RepairsRepeated is included because it covers the last hour. It fires when several earlier faults have each
+// needed a repair, so it cannot be attributed to the current fault.
 var environmentAlerts = []string{
-	"DiskFillsUp", "ClockSkew", "CertificateEnds", "CertificateEnded", "NotificationsFail",
+	"DiskFillsUp", "ClockSkew", "CertificateEnds", "CertificateEnded", "NotificationsFail", "RepairsRepeated",
 }
 
 // restartAlertDelay is how long the restartAlerts wait for a node to restart before they fire.

@@ -38,9 +38,11 @@ func TestFollowersCallElectionsAtOnce(t *testing.T) {
 	assert.GreaterOrEqual(t, elections[survivors[0].Name]+elections[survivors[1].Name], queueCount, "%v",
 		elections)
 
-	// The control: disable the module on the surviving nodes until the test ends.
+	// The control: disable the module on the surviving nodes until the test ends. With any other exit reason,
+	// the module would be restarted.
 	for _, node := range survivors {
-		_, err := c.Run(t.Context(), node.Container, "rabbitmqctl", "eval", "exit(whereis(prompt_election), kill).")
+		_, err := c.Run(t.Context(), node.Container, "rabbitmqctl", "eval",
+			"exit(whereis(prompt_election), shutdown).")
 		require.NoError(t, err)
 		t.Cleanup(func() {
 			_, err := c.Run(context.Background(), node.Container, "rabbitmqctl", "eval",

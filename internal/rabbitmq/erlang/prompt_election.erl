@@ -35,15 +35,37 @@
 -define(LOOKS, 30).
 %% The timeout for a member's response, in milliseconds.
 -define(PATIENCE, 5000).
+%% The pause before the module's process is restarted, in milliseconds.
+-define(RESTART_DELAY, 1000).
+%% The groups that the whole cluster depends on: the metadata store and the stream coordinator.
+-define(SYSTEM_GROUPS, [rabbitmq_metadata, rabbit_stream_coordinator]).
 
 -spec start(null) -> pid().
 start(_) ->
     %% The process is not linked, so its exit cannot take another process down.
-    spawn(fun() ->
+    spawn(fun() -> supervise([]) end).
+
+%% supervise runs the module's process, and restarts it unless it exits with the reason shutdown. An OTP
+%% supervisor would restart it without a pause, and would eventually give up.
+%%
+%% Back lists the nodes that may have come back while the process was not running. The groups of a node that
+%% went down during that time are left to Raft's timers.
+supervise(Back) ->
+    {_, Ref} = spawn_monitor(fun() ->
         true = register(?MODULE, self()),
         ok = net_kernel:monitor_nodes(true),
+        _ = [self() ! {nodeup, Node} || Node <- Back],
         loop([], 0)
-    end).
+    end),
+    receive
+        {'DOWN', Ref, process, _, shutdown} ->
+            ok;
+        {'DOWN', Ref, process, _, Reason} ->
+            timer:sleep(?RESTART_DELAY),
+            logger:warning("Restarting Warren's module ~ts, which has stopped: ~0tP", [?MODULE, Reason, 12],
+                #{domain => [rabbitmq]}),
+            supervise(nodes())
+    end.
 
 loop([{Rank, Group, Gone} | Waiting], Running) when Running < ?AT_ONCE ->
     spawn_monitor(fun() -> attend(Group, Gone, Rank, [], Rank * ?TURN, ?LOOKS) end),
@@ -51,7 +73,7 @@ loop([{Rank, Group, Gone} | Waiting], Running) when Running < ?AT_ONCE ->
 loop(Waiting, Running) ->
     receive
         {nodedown, Node} ->
-            loop(Waiting ++ orphans(Node), Running);
+            loop(system_groups_first(Waiting ++ orphans(Node)), Running);
         {nodeup, Node} ->
             spawn(fun() -> resume_following(Node) end),
             loop(Waiting, Running);
@@ -60,6 +82,13 @@ loop(Waiting, Running) ->
         _ ->
             loop(Waiting, Running)
     end.
+
+%% system_groups_first moves the system groups ahead of the queues, whose order it keeps. The new leader of a
+%% queue records itself in the metadata store, and clients that reconnect need the store for their
+%% declarations, so the store must not wait behind thousands of queues.
+system_groups_first(Waiting) ->
+    {System, Queues} = lists:partition(fun({_, Group, _}) -> lists:member(Group, ?SYSTEM_GROUPS) end, Waiting),
+    System ++ Queues.
 
 %% orphans returns the groups whose leader was on the node Gone, sorted so that the groups in which this
 %% node has the first turn come first.
@@ -187,6 +216,8 @@ self_test(#{quorum := #{<<"vhost">> := VHost, <<"name">> := Name}}) ->
     {Group, Leader, [Leader]} = lists:keyfind(Group, 1, groups()),
     [Leader] = lost_members(Group, node()),
     {pong, leader} = ping(Leader),
+    [{1, rabbitmq_metadata, _}, {0, Group, _}] =
+        system_groups_first([{0, Group, node()}, {1, rabbitmq_metadata, node()}]),
     Follower = {warren_follower, node()},
     Absent = 'rabbit@absent',
     Machine = {simple, fun(_, State) -> State end, none},

@@ -23,18 +23,22 @@
 %% The handler that was added last is called first.
 start(_) -> ok = gen_event:add_handler(erl_signal_server, ?MODULE, []).
 
-init([]) -> {ok, none}.
+init([]) -> {ok, running}.
 
 handle_call(_, State) -> {ok, ok, State}.
 
-handle_event(sigterm, State) ->
-    ok = application:set_env(khepri, default_timeout, ?STORE_TIMEOUT),
-    {_, Ref} = spawn_monitor(fun() -> rabbit:is_running() andalso disconnect_clients() end),
+%% Only the first SIGTERM is handled. Even then, the node may already be shutting down for another reason, and
+%% application:set_env fails during a shutdown. All the work is therefore done in a separate process.
+handle_event(sigterm, running) ->
+    {_, Ref} = spawn_monitor(fun() ->
+        ok = application:set_env(khepri, default_timeout, ?STORE_TIMEOUT),
+        rabbit:is_running() andalso disconnect_clients()
+    end),
     receive
         {'DOWN', Ref, _, _, _} -> ok
     after ?TIMEOUT -> demonitor(Ref, [flush])
     end,
-    {ok, State};
+    {ok, stopping};
 handle_event(_, State) ->
     {ok, State}.
 

@@ -18,13 +18,12 @@ import (
 )
 
 // A quorum queue delivers through the replica on the consumer's node, even if that replica has stopped. The
-// consumer then receives nothing, although the queue assigns it messages up to its prefetch. This test
-// records that behavior of RabbitMQ, which docs/storage.md describes, and shows that restarting the node
-// releases the messages.
+// consumer then receives nothing, although the queue assigns it messages up to its prefetch. The node's
+// agent restarts the replica, which must release these messages without any action by the consumer.
 //
 //cluster:long
 //cluster:shared
-func TestAStoppedReplicaStallsTheConsumersOnItsNode(t *testing.T) {
+func TestConsumersResumeWhenAStoppedReplicaIsRepaired(t *testing.T) {
 	const (
 		messages = 100
 		prefetch = 10
@@ -72,14 +71,9 @@ func TestAStoppedReplicaStallsTheConsumersOnItsNode(t *testing.T) {
 		bodies[i] = strconv.Itoa(i)
 	}
 	publishAll(t, leaderURL, queue, bodies...)
-	eventually(t, func() bool { return countHandled() >= messages-prefetch },
-		"the consumer on the leader's node should handle the messages that the other consumer does not hold")
-	require.Never(t, func() bool { return countHandled() > messages-prefetch }, 5*time.Second, time.Second,
-		"the consumer on the follower's node should hold as many messages as its prefetch allows")
-	require.Zero(t, stalled.Stats().Delivered)
-
-	dockerEngine.restart(follower)
 	eventually(t, func() bool { return countHandled() == messages }, "every message should be handled")
+	require.Positive(t, stalled.Stats().Delivered)
+	require.Zero(t, stalled.Stats().Reconnects)
 	require.Eventually(t, func() bool { return onlineReplicas(outputs, queue) == len(outputs.Nodes) },
 		5*time.Minute, time.Second, "the replica should come back")
 	dead, err := dialBroker(t, leaderURL).QueueDeclarePassive(deadLetters, true, false, false, false, nil)

@@ -22,6 +22,7 @@ import (
 	"warren/clients"
 	"warren/operate/cluster"
 	"warren/test/livestack"
+	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/traffic"
 )
@@ -234,7 +235,9 @@ func testScale(t *testing.T, s *livestack.Stack, threeNodes *cluster.Cluster) {
 		deadNode, err := fiveNodes.Node("rabbit5")
 		require.NoError(t, err)
 		require.NoError(t, fiveNodes.Kill(t.Context(), deadNode.Container))
+		waitForLog := followLog(t, fiveNodes.Nodes()[3].Container)
 		s.MustUp()
+		assert.NotRegexp(t, `msg="?repairing`, waitForLog(), "the agent of a leaving node repairs nothing")
 	})
 	requireHealthy(t, threeNodes)
 	for _, queue := range []string{
@@ -244,6 +247,7 @@ func testScale(t *testing.T, s *livestack.Stack, threeNodes *cluster.Cluster) {
 	}
 	requireNoTrace(t, s, threeNodes, "rabbit4", "rabbit5")
 	assert.Equal(t, started, startTimes(t, threeNodes), "no node that stayed was restarted")
+	livetest.AssertNoRepairs(t, threeNodes)
 }
 
 // followLog starts collecting the lines that a container logs from now on, in the background. The returned

@@ -31,7 +31,9 @@ func TestProjectCreatedByInit(t *testing.T) {
 	file := "Pulumi." + u.stack + ".yaml"
 	u.run("warren", "init", u.stack, "--image", topology.LocalImage, "--haproxy-image",
 		topology.LocalHAProxyImage)
-	u.edit(file, "  warren:nodes: 3", "  warren:nodes: 3\n  warren:ports: "+asJSON(t, ports))
+	// Repairs are turned off, because checkBackups needs replicas that stay stopped.
+	u.edit(file, "  warren:nodes: 3",
+		"  warren:nodes: 3\n  warren:autoRepair: false\n  warren:ports: "+asJSON(t, ports))
 	u.env = append(u.env, "PULUMI_CONFIG_PASSPHRASE_FILE="+filepath.Join(u.home, ".warren", "passphrase"))
 
 	t.Log("after a plain `pulumi up`, clients can connect and the declared queues exist")

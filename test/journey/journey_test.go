@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/livestack"
+	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/traffic"
 )
@@ -71,6 +72,7 @@ func TestJourney(t *testing.T) {
 		u.stack.AssertNothingLeft()
 		u.run("restore", archive, "--key", key)
 		require.Empty(t, missingIDs(u.consume(confirmed), confirmed), "confirmed messages were lost")
+		livetest.AssertNoRepairs(t, livetest.Connect(t, u.stack.Outputs()))
 		t.Logf("all %d confirmed messages have survived the rolling restart and the restore", confirmed)
 	})
 	step("destroy", func(_ *testing.T, u user) {

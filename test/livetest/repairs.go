@@ -41,8 +41,8 @@ func AgentReport(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 	return *status.Node, nil
 }
 
-// Repairs returns the number of repairs of each kind that a node's agent has attempted since the node's volume
-// was created.
+// Repairs returns the number of repairs of each kind that a node's agent has attempted since the node's
+// volume was created.
 func Repairs(t *testing.T, c *cluster.Cluster, node topology.NodeOutput) map[peer.ProblemKind]int {
 	t.Helper()
 	var report peer.Node

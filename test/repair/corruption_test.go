@@ -22,7 +22,8 @@ import (
 	"warren/topology"
 )
 
-// TestACorruptedReplicaIsKeptUntilUpRebuildsIt corrupts a follower's replica, so that restarting it cannot help.
+// TestACorruptedReplicaIsKeptUntilUpRebuildsIt corrupts a follower's replica, so that restarting it cannot
+// help.
 //
 //cluster:long
 func TestACorruptedReplicaIsKeptUntilUpRebuildsIt(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// These are the times for which a state is held. Each exceeds the time after which an agent that misjudged the
-// state would act.
+// These are the times for which a state is held. Each exceeds the time after which an agent that misjudged
+// the state would act.
 const (
 	// quickRepairTime covers stopped replicas, virtual hosts and Raft systems, and the maintenance flag.
 	quickRepairTime = 25 * time.Second
@@ -25,8 +25,8 @@ const (
 	stalledBootTime = 200 * time.Second
 )
 
-// TestAgentsLeaveOtherStatesAlone puts a cluster into states that a person has chosen, or that a restart would
-// not improve. The agents must not repair anything during these states, or while the cluster recovers.
+// TestAgentsLeaveOtherStatesAlone puts a cluster into states that a person has chosen, or that a restart
+// would not improve. The agents must not repair anything during these states, or while the cluster recovers.
 //
 //cluster:long
 func TestAgentsLeaveOtherStatesAlone(t *testing.T) {

@@ -21,8 +21,8 @@ import (
 	"warren/topology"
 )
 
-// TestHalfAliveNodes breaks parts of a running node. Clients must be served again without the test's help, and
-// without the restart of a container.
+// TestHalfAliveNodes breaks parts of a running node. Clients must be served again without the test's help,
+// and without the restart of a container.
 func TestHalfAliveNodes(t *testing.T) {
 	_, c := deploy(t, nil)
 	livetest.AssertNoRepairs(t, c)
@@ -67,15 +67,15 @@ func TestHalfAliveNodes(t *testing.T) {
 	livetest.WaitHealthy(t, c)
 }
 
-// crashVHost kills the default virtual host until its supervisor gives up. It first disables the reconciliation
-// with which RabbitMQ itself starts virtual hosts during the first minutes after a boot.
+// crashVHost kills the default virtual host until its supervisor gives up. It first disables the
+// reconciliation with which RabbitMQ itself starts virtual hosts during the first minutes after a boot.
 const crashVHost = `rpc:multicall(rabbit_vhosts, disable_reconciliation, []),
 [begin
 	timer:sleep(Pause), [exit(Pid, kill) || {ok, Pid} <- [rabbit_vhost_sup_sup:get_vhost_sup(<<"/">>)]]
 end || Pause <- [0, 2000, 2000, 2000]].`
 
-// testConnectionLimits checks that the load balancer avoids a node that is at its connection limit, unless all
-// nodes are.
+// testConnectionLimits checks that the load balancer avoids a node that is at its connection limit, unless
+// all nodes are.
 func testConnectionLimits(t *testing.T, c *cluster.Cluster) {
 	reachConnectionLimit(t, c, c.Nodes()[1])
 	awaitServersUp(t, c, "rabbit1", "rabbit3")

@@ -431,7 +431,7 @@ func repairRules(s Stack) []Rule {
 			Expr:     `warren_agent_repairs_exhausted{job="warren"} > 0`,
 			For:      afterThreeScrapes,
 			Severity: Warning,
-			Summary:  "Node {{ $labels.agent }} cannot repair {{ $value }} problems of the kind {{ $labels.kind }}.",
+			Summary:  "Node {{ $labels.agent }} cannot repair a problem of the kind {{ $labels.kind }}.",
 			Description: "The repairs have not helped, so the node's agent has stopped trying for up to an hour. " +
 				"It has not deleted anything. If a replica cannot start, for example because a file is corrupted, " +
 				"`warren up` rebuilds it, provided that a majority of the queue's replicas is healthy.",

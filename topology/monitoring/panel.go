@@ -149,12 +149,12 @@ func nodePanels() []Panel {
 		},
 		{
 			Title: "Automatic repairs", Unit: Count,
-			Help:    "The total number of attempted repairs. A line that keeps rising indicates a recurring problem.",
+			Help:    "The total number of attempted repairs. A rising line indicates a recurring problem.",
 			Queries: []Query{{`sum by (agent) (` + repairCount + `)`, "{{agent}}"}},
 		},
 		{
 			Title: "Problems that need repair", Unit: Count,
-			Help:    "Stopped replicas, stopped virtual hosts and similar problems. Run warren doctor if they persist.",
+			Help:    "For example, stopped replicas or virtual hosts. Run warren doctor if they persist.",
 			Queries: []Query{{`sum by (agent) (warren_agent_problems{job="warren"})`, "{{agent}}"}},
 		},
 		{

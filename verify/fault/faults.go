@@ -84,7 +84,8 @@ var (
 	}
 	// badDiskUnnoticed allows the alerts of badDisk, but requires none of them. The other nodes can continue
 	// without a node whose disk is slow, and a restarted node may not notice a flipped bit.
-	badDiskUnnoticed = badDisk.Lenient()
+	// If it does notice, its agent restarts the corrupted replica in vain.
+	badDiskUnnoticed = badDisk.Lenient().Allowing("RepairBudgetExhausted")
 	// The other hosts see the nodes of the affected host as down. If the affected host is isolated but still
 	// up, and runs a Prometheus server, that server in turn sees the other hosts as down.
 	hostDown = nodeDown.Allowing("NodeDown", "NodesSeparated", "NoMajority", "LoadBalancerDown", "NoServers",

@@ -38,13 +38,14 @@ func newBench() *cobra.Command {
 		Use:   "bench",
 		Short: "Measure throughput, outages and sizes, and compare them with other settings and clients",
 		Long: "Measure throughput, outages and sizes, and compare them with stock settings and other clients.\n\n" +
-			"The throughput, outage and false-alarms benchmarks need a running stack. This command kills and\n" +
-			"isolates the nodes of that stack. Never run it against a cluster in use.\n" +
+			"The throughput, outage, false-alarms and repairs benchmarks need a running stack. This command\n" +
+			"kills and isolates the nodes of that stack. Never run it against a cluster in use.\n" +
 			"It also deploys a temporary stack named bench, and deletes it afterwards.\n\n" +
 			"Stop other stacks and keep the machine idle during the run, because any other load affects the\n" +
 			"results. Each value is saved as soon as it has been measured.",
 		Example: "  warren-lab bench --only throughput --repetitions 3\n" +
 			"  warren-lab bench --only many-queues --queues 1,1000 --fault leader-killed\n" +
+			"  warren-lab bench --only repairs --side vhost-crashed --side vm-frozen\n" +
 			"  warren-lab bench --only sizes --side connections --scale 0.1",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

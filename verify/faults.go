@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -62,6 +63,12 @@ func (o Options) prepareScenarios(ctx context.Context, rig scenario.ClusterRig) 
 	}
 
 	available, err := scenario.AvailableFaults(rig.Cluster, faults)
+	for _, f := range available {
+		if !rig.Supports(f) {
+			err = errors.Join(err, fmt.Errorf("%s: needs a workload with a quorum queue", f.Name))
+		}
+	}
+	available = slices.DeleteFunc(available, func(f fault.Fault) bool { return !rig.Supports(f) })
 	switch {
 	case errors.Is(err, fault.ErrAvailabilityUnknown):
 		return nil, err

@@ -46,8 +46,8 @@ type Options struct {
 // are adjacent.
 func Comparisons(o Options) []Comparison {
 	return slices.Concat(throughputComparisons(), outages(), []Comparison{
-		falseAlarms(), startup(), remoteHosts(), deployments(), queueTypes(), manyQueues(o),
-		repairTimes(o.Scale), statusCost(o.Scale),
+		falseAlarms(), autoRepairs(), repairCPU(), startup(), remoteHosts(), deployments(), queueTypes(),
+		manyQueues(o), repairTimes(o.Scale), statusCost(o.Scale),
 	})
 }
 
@@ -64,8 +64,9 @@ type Bench struct {
 	run         Run    // the results so far
 	currentSide string // the name of the side being measured
 
-	testedCluster *cluster.Cluster // the stack under test
-	scratch       *scratchStack    // the temporary stack, or nil if none is deployed
+	testedCluster *cluster.Cluster   // the stack under test
+	scratch       *scratchStack      // the temporary stack, or nil if none is deployed
+	onFaultyDisks []*cluster.Cluster // the clusters that the current comparison has put on faulty disks
 }
 
 // Run runs the comparisons in order, and then removes the temporary (scratch) stack if it deployed one. If
@@ -93,7 +94,7 @@ func (b *Bench) Run(ctx context.Context, comparisons []Comparison) (Run, error) 
 // compare measures the sides of a comparison alternately, once per repetition.
 func (b *Bench) compare(ctx context.Context, c Comparison) {
 	b.run.Comparisons = append(b.run.Comparisons, Result{
-		Name: c.Name, Description: c.Description, Metrics: c.Metrics,
+		Name: c.Name, Description: c.Description, Metrics: c.Metrics, NoRatios: c.NoRatios,
 		Repetitions: cmp.Or(c.Repetitions, b.Repetitions), Load: loadAverage(), claims: c.Claims,
 	})
 	result := b.result()
@@ -119,6 +120,7 @@ func (b *Bench) compare(ctx context.Context, c Comparison) {
 			}
 		}
 	}
+	b.unmountFaultyDisks(ctx)
 	result.Took = time.Since(began)
 }
 

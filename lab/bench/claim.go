@@ -103,6 +103,8 @@ func format(value float64, unit Unit) string {
 		return report.Number(int(value+0.5)) + "/s"
 	case Bytes:
 		return report.Number(int(value/(1<<20)+0.5)) + " MiB"
+	case Factor:
+		return fmt.Sprintf("%.3f", value)
 	case Percent:
 		return fmt.Sprintf("%.3g %%", value)
 	default:

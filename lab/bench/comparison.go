@@ -30,6 +30,8 @@ type Comparison struct {
 	// Repetitions overrides [Options.Repetitions] if it is not 0. A long-running comparison sets it to 1, and a
 	// comparison of values that are close together sets it higher.
 	Repetitions int
+	// NoRatios is true if the rows measure different things, so that a ratio between them means nothing.
+	NoRatios bool
 }
 
 // Metric is a measured quantity.
@@ -49,6 +51,7 @@ const (
 	Times     Unit = "times" // a count of events
 	Percent   Unit = "%"
 	Bytes     Unit = "bytes"
+	Factor    Unit = "factor"
 )
 
 // Side is one of the variants in a comparison, such as Warren's settings or stock settings.
@@ -68,6 +71,8 @@ type Sample struct {
 	Size int
 	// Values maps metric names to values. Metrics that could not be measured for this row are absent.
 	Values map[string]float64
+	// Texts maps the names of metrics that have no value to what is shown instead, such as "not within 30 s".
+	Texts map[string]string
 	// Missing explains why this row could not be measured. It is empty if the row was measured.
 	Missing string
 	// Opinion is what the tutorial that Warren grew out of (see docs/tutorial.md) says about the queue type in
@@ -81,6 +86,8 @@ func (s Sample) describe(metrics []Metric) string {
 	for _, m := range metrics {
 		if value, ok := s.Values[m.Name]; ok {
 			parts = append(parts, m.Name+" "+format(value, m.Unit))
+		} else if text := s.Texts[m.Name]; text != "" {
+			parts = append(parts, m.Name+" "+text)
 		}
 	}
 	return cmp.Or(s.Missing, strings.Join(parts, ", "))

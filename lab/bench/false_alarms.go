@@ -53,6 +53,9 @@ func falseAlarms() Comparison {
 		comparison.Claims = append(comparison.Claims,
 			Claim{Row: rowWarren, Metric: m.Name, Against: rowStock, AtMost: 1})
 	}
+	comparison.Metrics = append(comparison.Metrics, repairsMade)
+	comparison.Claims = append(comparison.Claims,
+		Claim{Row: rowWarren, Metric: repairsMade.Name}, Claim{Row: rowStock, Metric: repairsMade.Name})
 	return comparison
 }
 
@@ -105,6 +108,11 @@ func watchForAlarms(ctx context.Context, b *Bench) error {
 		if err != nil {
 			return err
 		}
+		repairs, err := fault.CountRepairs(ctx, counter.cluster)
+		if err != nil {
+			return err
+		}
+		values[repairsMade.Name] = float64(repairs.Since(counter.initialRepairs).Total())
 		b.record(Sample{Row: counter.row, Values: values})
 	}
 	return nil
@@ -115,13 +123,14 @@ type alarmCounter struct {
 	row     string // the table row for this cluster's results
 	cluster *cluster.Cluster
 
-	rig          *rig         // creates the queue and the clients for the steady traffic
-	target       fault.Target // identifies the queue that rig has created
-	recorder     *history.Recorder
-	clients      runningClient
-	floodQueue   traffic.Queue // the queue that overload floods with messages
-	began        time.Time
-	initialTerms map[string]float64 // the Raft term of each group at the start
+	rig            *rig         // creates the queue and the clients for the steady traffic
+	target         fault.Target // identifies the queue that rig has created
+	recorder       *history.Recorder
+	clients        runningClient
+	floodQueue     traffic.Queue // the queue that overload floods with messages
+	began          time.Time
+	initialTerms   map[string]float64 // the Raft term of each group at the start
+	initialRepairs fault.Repairs
 }
 
 // start starts a steady flow of messages, and records the start time and the current Raft terms.
@@ -148,6 +157,9 @@ func (counter *alarmCounter) start(ctx context.Context) error {
 		return err
 	}
 	counter.began = time.Now()
+	if counter.initialRepairs, err = fault.CountRepairs(ctx, counter.cluster); err != nil {
+		return err
+	}
 	counter.initialTerms, err = raftTerms(ctx, counter.cluster)
 	return err
 }

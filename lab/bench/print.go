@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -43,7 +44,10 @@ func (r Result) print(w io.Writer) error {
 	fmt.Fprintf(w, "\n%s (repetitions: %d, load average before: %.1f)\n%s\n", r.Name, r.Repetitions, r.Load,
 		r.Description)
 	printTable := printWide
-	if len(r.Metrics) > maxWideMetrics {
+	switch {
+	case r.NoRatios:
+		printTable = printMedians
+	case len(r.Metrics) > maxWideMetrics:
 		printTable = printLong
 	}
 	if err := printTable(w, r); err != nil {
@@ -98,6 +102,28 @@ func printWide(w io.Writer, result Result) error {
 		fmt.Fprint(table, "\t")
 		if result.HasOpinions() {
 			fmt.Fprintf(table, "%s\t", row.Opinion)
+		}
+		fmt.Fprintln(table)
+	}
+	return table.Flush()
+}
+
+// printMedians prints one line per row, with only the median or the text of each metric.
+func printMedians(w io.Writer, result Result) error {
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
+	fmt.Fprint(table, "\t")
+	for _, m := range result.Metrics {
+		fmt.Fprintf(table, "%s\t", m.Name)
+	}
+	fmt.Fprintln(table)
+	for _, row := range result.Rows {
+		fmt.Fprintf(table, "%s\t", row.Name)
+		for _, m := range result.Metrics {
+			cell := cmp.Or(row.Texts[m.Name], "-")
+			if s, ok := row.Values[m.Name]; ok {
+				cell = format(s.Median, m.Unit)
+			}
+			fmt.Fprintf(table, "%s\t", cell)
 		}
 		fmt.Fprintln(table)
 	}

@@ -25,6 +25,8 @@ type Result struct {
 	// Repetitions is the planned number of measurements per side.
 	Repetitions int   `json:"repetitions"`
 	Rows        []Row `json:"rows"`
+	// NoRatios is a copy of [Comparison.NoRatios].
+	NoRatios bool `json:"noRatios,omitempty"`
 	// Claims contains the outcome of each performance target (see [Claim]), based on the measurements so far.
 	Claims []ClaimResult `json:"claims,omitempty"`
 	// Load is the machine's one-minute load average at the start of the comparison. It shows how busy the
@@ -43,6 +45,8 @@ type Row struct {
 	Size int `json:"size,omitempty"`
 	// Values maps metric names to their summaries.
 	Values map[string]Summary `json:"values"`
+	// Texts contains what is shown for metrics that have no value. See [Sample.Texts].
+	Texts map[string]string `json:"texts,omitempty"`
 	// Ratio is this row's median of the first metric in Result.Metrics, divided by the corresponding median of
 	// the first row that has the same Size.
 	Ratio float64 `json:"ratio,omitempty"`
@@ -74,6 +78,7 @@ func (r *Result) findOrAddRow(name string) *Row {
 func (r *Result) add(s Sample) {
 	row := r.findOrAddRow(s.Row)
 	row.Size = s.Size
+	row.Texts = s.Texts
 	row.Missing = s.Missing
 	row.Opinion = s.Opinion
 	for metric, value := range s.Values {
@@ -91,7 +96,7 @@ func (r *Result) finalize() {
 		if i == 0 || row.Size != r.Rows[i-1].Size {
 			base = summary.Median
 		}
-		if measured && base != 0 {
+		if measured && base != 0 && !r.NoRatios {
 			r.Rows[i].Ratio = summary.Median / base
 		}
 	}

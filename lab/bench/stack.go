@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"warren/infra/deploy"
+	"warren/internal/parallel"
 	"warren/internal/project"
 	"warren/internal/wait"
 	"warren/operate/cluster"
@@ -80,6 +81,11 @@ func (b *Bench) closeTestedCluster() {
 // controlCluster returns a cluster that matches the stack under test, except that it uses the default
 // failure detection of Erlang, RabbitMQ and HAProxy.
 func (b *Bench) controlCluster(ctx context.Context) (*cluster.Cluster, error) {
+	return b.clusterWith(ctx, detectionSetting(topology.DetectStock))
+}
+
+// clusterWith returns a cluster that matches the stack under test, except for one setting.
+func (b *Bench) clusterWith(ctx context.Context, setting string) (*cluster.Cluster, error) {
 	c, err := b.clusterUnderTest(ctx)
 	if err != nil {
 		return nil, err
@@ -88,7 +94,7 @@ func (b *Bench) controlCluster(ctx context.Context) (*cluster.Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := b.ensureScratch(ctx, append(settings, detectionSetting(topology.DetectStock))...)
+	s, err := b.ensureScratch(ctx, append(settings, setting)...)
 	if err != nil {
 		return nil, err
 	}
@@ -180,12 +186,26 @@ func (b *Bench) newScratch(ctx context.Context, settings ...string) (*scratchSta
 	return s, err
 }
 
+// unmountFaultyDisks takes all nodes off their faulty disks, even if ctx has been cancelled.
+func (b *Bench) unmountFaultyDisks(ctx context.Context) {
+	b.cleanUp(ctx, func(ctx context.Context) error {
+		return parallel.Each(b.onFaultyDisks, func(c *cluster.Cluster) error {
+			if err := fault.HealAll(ctx, c); err != nil {
+				return err
+			}
+			return waitRecovered(ctx, c)
+		})
+	})
+	b.onFaultyDisks = nil
+}
+
 // removeScratch deletes the scratch stack if it was deployed, even if ctx has been cancelled.
 func (b *Bench) removeScratch(ctx context.Context) {
 	s := b.scratch
 	if s == nil {
 		return
 	}
+	b.unmountFaultyDisks(ctx) // A volume cannot be deleted while a disk is mounted on it.
 	b.scratch = nil
 	if s.cluster != nil {
 		_ = s.cluster.Close() // Only idle connections remain.

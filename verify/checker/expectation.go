@@ -42,6 +42,11 @@ type Expectation struct {
 	// SlowOnset is true if the cluster is degraded for an unknown time before the fault takes effect.
 	// MaxOutage then applies only from the moment that the fault takes effect.
 	SlowOnset bool `json:"slowOnset,omitempty"`
+	// RepairedWithin, if it is not 0, means that the cluster must repair the fault itself. Within this time
+	// after the injection, every path must accept new clients, and confirm and deliver messages. If PlusBoot is
+	// true, the time that a restarted node takes to boot is added. The scenario checks this limit, not [Check].
+	RepairedWithin time.Duration `json:"repairedWithin,omitempty"`
+	PlusBoot       bool          `json:"plusBoot,omitempty"`
 }
 
 // Spared is a part of the cluster that a fault does not affect. The empty value means that the fault may
@@ -77,7 +82,9 @@ func (e Expectation) grace() time.Duration {
 }
 
 // HasTimeLimits reports whether the expectation depends on the speed of the machine.
-func (e Expectation) HasTimeLimits() bool { return e.NoConfirms || len(e.MaxOutage) > 0 }
+func (e Expectation) HasTimeLimits() bool {
+	return e.NoConfirms || len(e.MaxOutage) > 0 || e.RepairedWithin > 0
+}
 
 // String describes the expectation in plain English. It is empty if the expectation adds nothing to the
 // Guarantee.
@@ -100,6 +107,13 @@ func (e Expectation) String() string {
 	}
 	if len(paths) > 0 {
 		sentences = append(sentences, "Deliveries may pause for twice as long.")
+	}
+	if e.RepairedWithin > 0 {
+		limit := e.RepairedWithin.String()
+		if e.PlusBoot {
+			limit += " plus a boot"
+		}
+		sentences = append(sentences, "With automatic repairs, every node serves clients again within "+limit+".")
 	}
 	if e.SlowOnset {
 		sentences = append(sentences, "The time until the fault is in effect does not count.")

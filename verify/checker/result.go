@@ -75,6 +75,10 @@ const (
 	NotRecovered Kind = "not recovered"
 	// NotHealed means that a fault was still in effect at the end of the run.
 	NotHealed Kind = "not healed"
+	// NotRepaired means that the cluster did not repair a fault within Expectation.RepairedWithin.
+	NotRepaired Kind = "not repaired"
+	// UnwantedRepair means that an agent made a repair during a fault that does not call for one.
+	UnwantedRepair Kind = "unwanted repair"
 	// AlertMissing means that a required alert did not fire, or fired too late.
 	AlertMissing Kind = "alert missing"
 	// FalseAlarm means that an alert fired that neither the fault nor the workload explains.

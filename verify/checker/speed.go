@@ -55,6 +55,7 @@ func (e Expectation) ScaledTo(speed history.Speed) Expectation {
 	for path, base := range e.MaxOutage {
 		e.MaxOutage[path] = ScaleLimit(base, speed)
 	}
+	e.RepairedWithin = ScaleLimit(e.RepairedWithin, speed)
 	if e.NoConfirms {
 		e.Grace = time.Duration(slowdown(speed) * float64(e.grace()))
 	}

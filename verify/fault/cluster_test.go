@@ -58,7 +58,8 @@ func injectAndHealEach(t *testing.T, c *cluster.Cluster, faults []fault.Fault) {
 			injection, err := f.Inject(t.Context(), c, target)
 			require.NoError(t, err)
 			t.Log(injection)
-			if !f.StaysHealthy {
+			// An agent may repair the damage before the doctor has seen it.
+			if !f.StaysHealthy && f.Expect.RepairedWithin == 0 {
 				assert.NoError(t, awaitProblem(t.Context(), c))
 			}
 			require.NoError(t, injection.Heal(t.Context()))
@@ -115,7 +116,7 @@ func TestHealAllHealsAbandonedFaults(t *testing.T) {
 	target := livetest.DeclareQuorumQueue(t, c)
 	for _, name := range []string{
 		"leader-paused", "all-nodes-killed", "slow-network", "leader-starved", "memory-alarm",
-		"cookie-changed", "volume-lost", "raft-chaos", "clock-jumped",
+		"cookie-changed", "volume-lost", "raft-chaos", "clock-jumped", "vhost-crashed", "vm-frozen",
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, err := fault.Find(name)

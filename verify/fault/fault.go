@@ -34,6 +34,11 @@ type Fault struct {
 	// StaysHealthy is true if the cluster may be reported as healthy during the fault, either because it is
 	// only degraded or because the fault is over when Inject returns.
 	StaysHealthy bool
+	// NoRepairs is true if the agents must leave the nodes alone during the fault, because nothing inside a
+	// node is broken, or because a person has caused it. Any automatic repair then fails the scenario.
+	NoRepairs bool
+	// QuorumOnly is true if the fault can only be injected while the traffic uses a quorum queue.
+	QuorumOnly bool
 	// Overlap allows the fault to be scheduled at the same time as other faults, in a randomly generated plan.
 	// The zero value forbids that.
 	Overlap Overlap
@@ -102,7 +107,8 @@ func HostFaults() []Fault { return slices.Clone(hostFaults) }
 
 // Standard returns the faults that need neither faulty disks nor several hosts, with the simplest first.
 func Standard() []Fault {
-	return slices.Concat(processFaults, networkFaults, resourceFaults, membershipFaults, overloadFaults)
+	return slices.Concat(processFaults, networkFaults, resourceFaults, membershipFaults, overloadFaults,
+		damageFaults)
 }
 
 // Storage returns the disk faults. These need the nodes on faulty disks, so all nodes are killed once to

@@ -40,6 +40,12 @@ var expectNoConfirms = checker.Expectation{NoConfirms: true}
 // unsynced data.
 var expectUnsyncedLost = checker.Expectation{NoConfirms: true, UnsyncedLost: true}
 
+// These are the time limits within which the cluster must repair itself.
+var (
+	expectProcessRestarted = checker.Expectation{RepairedWithin: 30 * time.Second}
+	expectNodeRestarted    = checker.Expectation{RepairedWithin: time.Minute, PlusBoot: true}
+)
+
 // expectOnHosts is the counterpart of ExpectWithin for a stack on several hosts. failoverLimit limits
 // the pause in confirms for clients that have several endpoints. virtualAddressLimit limits it for clients
 // that use only the virtual address, the IP address that moves between the load balancers.
@@ -81,16 +87,20 @@ var (
 			{Alert: "NodeDown", Alternatives: []string{"ServerDown"}, Within: checker.AfterRestart},
 			{Alert: "ReplicasOffline", Alternatives: []string{"NodeDown"}, Within: checker.AfterRestartPolled},
 		},
+		May: []string{"VirtualHostDown", "RepairBudgetExhausted"},
 	}
 	// badDiskUnnoticed allows the alerts of badDisk, but requires none of them. The other nodes can continue
 	// without a node whose disk is slow, and a restarted node may not notice a flipped bit.
 	// If it does notice, its agent restarts the corrupted replica in vain.
-	badDiskUnnoticed = badDisk.Lenient().Allowing("RepairBudgetExhausted")
+	badDiskUnnoticed = badDisk.Lenient()
 	// The other hosts see the nodes of the affected host as down. If the affected host is isolated but still
 	// up, and runs a Prometheus server, that server in turn sees the other hosts as down.
 	hostDown = nodeDown.Allowing("NodeDown", "NodesSeparated", "NoMajority", "LoadBalancerDown", "NoServers",
 		"VirtualAddressDown", "ServerDown", "NothingConfirmed", "QueueWithoutLeader", "PrometheusDown",
 		"AlertmanagerDown")
+	// Which alerts fire depends on how soon the damage is repaired, so none is required.
+	damagedNode = checker.MayFire("NodeDown", "NodesSeparated", "ServerDown", "ReplicasOffline", "QueueDown",
+		"NothingConfirmed")
 	// The node and its replicas are missing until the node has rejoined with an empty data directory.
 	dataLost = checker.MayFire("NodeDown", "TooFewReplicas", "ReplicasOffline")
 )
@@ -112,6 +122,7 @@ var processFaults = []Fault{
 		Description: "A follower of the queue is stopped (SIGTERM). The load balancer must route around it.",
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      nodeDown,
+		NoRepairs:   true,
 		Requires:    needsNodes(3),
 		Inject:      on(follower, stop),
 		Check:       CheckRoutedAround,
@@ -156,6 +167,7 @@ var processFaults = []Fault{
 		Description: "The leader's container is stopped gracefully (SIGTERM), so the node drains and shuts down.",
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
 		Alerts:      nodeDown,
+		NoRepairs:   true,
 		Inject:      on(leader, stop),
 	},
 	{
@@ -164,6 +176,7 @@ var processFaults = []Fault{
 		Hold:        12 * time.Second,
 		Expect:      ExpectWithin(15*time.Second, 20*time.Second),
 		Alerts:      nodeDown.Allowing("NodesSeparated"),
+		NoRepairs:   true,
 		Inject:      on(leader, pause),
 	},
 	Fault{
@@ -171,6 +184,7 @@ var processFaults = []Fault{
 		Description: "RabbitMQ is stopped on the leader (rabbitmqctl stop_app). Its Erlang VM keeps running.",
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
 		Alerts:      nodeDown,
+		NoRepairs:   true,
 	}.withChange(leader, appStopped),
 	{
 		Name:        "two-nodes-killed",
@@ -193,6 +207,7 @@ var processFaults = []Fault{
 			"recovered.",
 		Expect:       ExpectWithin(5*time.Second, 10*time.Second),
 		StaysHealthy: true,
+		NoRepairs:    true,
 		Requires:     needsNodes(3),
 		Inject:       on(allNodes, restart),
 	},
@@ -203,7 +218,7 @@ var processFaults = []Fault{
 		Hold: 30 * time.Second,
 		// Queues briefly lose leaders and replicas, and some chaos events make one node flood another.
 		Alerts: checker.MayFire("QueueWithoutLeader", "ReplicasOffline", "NodesSeparated", "NothingConfirmed",
-			"ElectionsRepeat"),
+			"ElectionsRepeat", "RepairBudgetExhausted"),
 		StaysHealthy: true,
 		Requires:     needsRaftChaos,
 	}.withChange(allNodes, raftChaos),
@@ -215,12 +230,13 @@ var networkFaults = []Fault{
 		Name: "leader-isolated",
 		Description: "The leader is partitioned from its peers. The load balancer can still reach it, and must " +
 			"route around it.",
-		Hold:     15 * time.Second,
-		Expect:   ExpectWithin(20*time.Second, 30*time.Second),
-		Alerts:   partitioned.Allowing("NothingConfirmed"),
-		Requires: needsNodesAndTools(3),
-		Inject:   on(leader, isolate),
-		Check:    CheckRoutedAround,
+		Hold:      15 * time.Second,
+		Expect:    ExpectWithin(20*time.Second, 30*time.Second),
+		Alerts:    partitioned.Allowing("NothingConfirmed"),
+		NoRepairs: true,
+		Requires:  needsNodesAndTools(3),
+		Inject:    on(leader, isolate),
+		Check:     CheckRoutedAround,
 	},
 	{
 		Name:        "follower-isolated",
@@ -228,6 +244,7 @@ var networkFaults = []Fault{
 		Hold:        15 * time.Second,
 		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
+		NoRepairs:   true,
 		Requires:    needsNodesAndTools(3),
 		Inject:      on(follower, isolate),
 	},
@@ -237,6 +254,7 @@ var networkFaults = []Fault{
 		Hold:        15 * time.Second,
 		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
+		NoRepairs:   true,
 		Requires:    needsNodesAndTools(3),
 		Inject:      partitionPair,
 	},
@@ -246,6 +264,7 @@ var networkFaults = []Fault{
 		Hold:        15 * time.Second,
 		Expect:      ExpectWithin(30*time.Second, 45*time.Second),
 		Alerts:      partitioned,
+		NoRepairs:   true,
 		Requires:    needsNodesAndTools(minRingNodes),
 		Inject:      partitionRing,
 	},
@@ -255,6 +274,7 @@ var networkFaults = []Fault{
 		Hold:        15 * time.Second,
 		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
+		NoRepairs:   true,
 		Requires:    needsNodesAndTools(3),
 		Inject:      on(leader, dropOutgoing),
 	},
@@ -266,6 +286,7 @@ var networkFaults = []Fault{
 		Expect:       ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.AllNodes),
 		Alerts:       checker.MustFire("ServerDown", checker.AfterRestart),
 		StaysHealthy: true,
+		NoRepairs:    true,
 		Requires:     needsNodesAndTools(2),
 		Inject:       on(leader, partitionFromLoadBalancer),
 	},
@@ -276,6 +297,7 @@ var networkFaults = []Fault{
 		Expect:       ExpectWithin(10*time.Second, 15*time.Second),
 		StaysHealthy: true,
 		Overlap:      networkOverlap,
+		NoRepairs:    true,
 		Requires:     needsNodesAndTools(2),
 		Inject:       delayPackets(100 * time.Millisecond).inject,
 	},
@@ -287,6 +309,7 @@ var networkFaults = []Fault{
 		Alerts:       mayLookPartitioned,
 		StaysHealthy: true,
 		Overlap:      networkOverlap,
+		NoRepairs:    true,
 		Requires:     needsNodesAndTools(2),
 		Inject:       losePackets(10).inject,
 	},
@@ -296,6 +319,7 @@ var networkFaults = []Fault{
 		Hold:         18 * time.Second,
 		Alerts:       mayLookPartitioned,
 		StaysHealthy: true,
+		NoRepairs:    true,
 		Requires:     needsNodesAndTools(3),
 		Inject:       on(leader, flapLink),
 	},
@@ -309,14 +333,16 @@ var resourceFaults = []Fault{
 		Hold:        5 * time.Second,
 		Expect:      expectNoConfirms,
 		Alerts:      checker.MustFire("MemoryAlarm", checker.AtOnce, "NothingConfirmed"),
+		NoRepairs:   true,
 	}.withChange(leader, memoryAlarm),
 	Fault{
 		Name: "disk-alarm",
 		Description: "The leader falls below its free disk space limit, which blocks publishers in the whole " +
 			"cluster.",
-		Hold:   5 * time.Second,
-		Expect: expectNoConfirms,
-		Alerts: checker.MustFire("DiskAlarm", checker.AtOnce, "NothingConfirmed"),
+		Hold:      5 * time.Second,
+		Expect:    expectNoConfirms,
+		Alerts:    checker.MustFire("DiskAlarm", checker.AtOnce, "NothingConfirmed"),
+		NoRepairs: true,
 	}.withChange(leader, diskAlarm),
 }
 
@@ -342,6 +368,7 @@ var membershipFaults = []Fault{
 		Hold:        10 * time.Second,
 		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
+		NoRepairs:   true,
 		Requires:    needsNodes(3),
 	}.withChange(follower, cookieChanged),
 }
@@ -355,6 +382,7 @@ var overloadFaults = []Fault{
 		Description:  "All processes of the leader are paused for a tenth of a second.",
 		Expect:       ExpectWithin(5*time.Second, 10*time.Second),
 		StaysHealthy: true,
+		NoRepairs:    true,
 		Inject:       on(leader, pauseFor(100*time.Millisecond)),
 	},
 	{
@@ -363,6 +391,7 @@ var overloadFaults = []Fault{
 			"migrated.",
 		Expect:       ExpectWithin(10*time.Second, 15*time.Second),
 		StaysHealthy: true,
+		NoRepairs:    true,
 		Inject:       on(allNodes, pauseFor(2*time.Second)),
 	},
 	{
@@ -371,6 +400,7 @@ var overloadFaults = []Fault{
 		Hold:        2 * time.Minute,
 		Expect:      ExpectWithin(15*time.Second, 20*time.Second),
 		Alerts:      nodeDown.Allowing("NodesSeparated", "ServerDown"),
+		NoRepairs:   true,
 		Inject:      on(leader, pause),
 	},
 	{
@@ -380,19 +410,21 @@ var overloadFaults = []Fault{
 		Expect:      ExpectWithin(15*time.Second, 20*time.Second),
 		// This fault pauses two of five nodes. An application's queue with three replicas may have two of them on
 		// those nodes, and then has no leader.
-		Alerts:   nodeDown.Allowing("NodesSeparated", "ServerDown", "QueueWithoutLeader"),
-		Requires: needsNodes(5),
-		Inject:   on(minority, pause),
+		Alerts:    nodeDown.Allowing("NodesSeparated", "ServerDown", "QueueWithoutLeader"),
+		NoRepairs: true,
+		Requires:  needsNodes(5),
+		Inject:    on(minority, pause),
 	},
 	{
 		Name: "majority-paused",
 		Description: "All processes are paused on a majority of the nodes. Without a quorum, no message may be " +
 			"confirmed.",
-		Hold:     12 * time.Second,
-		Expect:   expectNoConfirms,
-		Alerts:   majorityPaused,
-		Requires: needsNodes(3),
-		Inject:   on(majority, pause),
+		Hold:      12 * time.Second,
+		Expect:    expectNoConfirms,
+		Alerts:    majorityPaused,
+		NoRepairs: true,
+		Requires:  needsNodes(3),
+		Inject:    on(majority, pause),
 	},
 	{
 		Name:        "majority-paused-long",
@@ -400,6 +432,7 @@ var overloadFaults = []Fault{
 		Hold:        2 * time.Minute,
 		Expect:      expectNoConfirms,
 		Alerts:      majorityPaused,
+		NoRepairs:   true,
 		Requires:    needsNodes(3),
 		Inject:      on(majority, pause),
 	},
@@ -431,6 +464,7 @@ var overloadFaults = []Fault{
 		Hold:         20 * time.Second,
 		Alerts:       mayLookDead,
 		StaysHealthy: true,
+		NoRepairs:    true,
 		Inject:       on(leader, throttle),
 	},
 	{
@@ -439,6 +473,7 @@ var overloadFaults = []Fault{
 		Hold:         20 * time.Second,
 		Alerts:       mayLookDead.Allowing("NoServers", "NoMajority", "NothingConfirmed", "VirtualAddressDown"),
 		StaysHealthy: true,
+		NoRepairs:    true,
 		Inject:       on(allNodes, throttle),
 	},
 	{
@@ -521,6 +556,55 @@ var overloadFaults = []Fault{
 		Overlap:      Overlap{Group: usesBalancer, Shortest: 5 * time.Second, Longest: 15 * time.Second},
 		Inject:       reloadLoadBalancer,
 	},
+}
+
+// damageFaults leave a node running although it cannot serve its clients. The test does not heal them.
+var damageFaults = []Fault{
+	{
+		Name: "vhost-crashed",
+		Description: "The virtual host stops on a follower, as it does after repeated crashes, so that node " +
+			"refuses its clients.",
+		Expect: expectProcessRestarted,
+		Alerts: damagedNode.Allowing("VirtualHostDown"),
+		Inject: crashVHost,
+		change: vhostCrashed,
+	},
+	{
+		Name: "replica-crashed",
+		Description: "A follower of the queue crashes until RabbitMQ no longer restarts it, so the consumers " +
+			"on its node receive nothing.",
+		Expect:     expectProcessRestarted,
+		Alerts:     damagedNode,
+		QuorumOnly: true,
+		Inject:     crashReplicas(follower),
+		change:     replicaCrashed,
+	},
+	{
+		Name:        "all-replicas-crashed",
+		Description: "All replicas of the queue crash until RabbitMQ no longer restarts them.",
+		Expect:      expectProcessRestarted,
+		Alerts:      damagedNode.Allowing("QueueWithoutLeader"),
+		QuorumOnly:  true,
+		Inject:      crashReplicas(allNodes),
+		change:      replicaCrashed,
+	},
+	Fault{
+		Name:        "raft-system-stopped",
+		Description: "The leader keeps running without any of its quorum queues, as it does after a disk error.",
+		Expect:      expectNodeRestarted,
+		Alerts:      damagedNode,
+	}.withChange(leader, raftSystemStopped),
+	Fault{
+		Name:        "vm-frozen",
+		Description: "The leader's Erlang VM is frozen (SIGSTOP), while its container keeps running.",
+		Hold:        2 * time.Minute,
+		Expect: checker.Expectation{
+			MaxOutage:      ExpectWithin(15*time.Second, 20*time.Second).MaxOutage,
+			RepairedWithin: 3 * time.Minute, PlusBoot: true,
+		},
+		Alerts:   damagedNode,
+		Requires: needsNodes(3),
+	}.withChange(leader, vmFrozen),
 }
 
 // storageFaults are the disk faults. They do not set Requires, because the function Storage adds the
@@ -622,6 +706,22 @@ var storageFaults = []Fault{
 		Inject: on(leader, damageDisks("made the syncs of %s hang",
 			impairDisk(disk.Command{Do: disk.Hang, Op: "fsync"}))),
 	},
+	// The next two faults must be repaired by the agents. They come before the other faults that stop a Raft
+	// system, which could use up a node's repair budget.
+	{
+		Name:        "full-disk-freed",
+		Description: "The leader's disk is full until its Raft system has stopped, and is then freed.",
+		Expect:      expectNodeRestarted,
+		Alerts:      damagedNode.Allowing("DiskAlarm"),
+		Inject:      on(leader, fillAndFreeDisks),
+	},
+	{
+		Name:        "all-full-disks-freed",
+		Description: "The disks of all nodes are full until their Raft systems have stopped, and are then freed.",
+		Expect:      expectNodeRestarted,
+		Alerts:      damagedNode.Allowing("DiskAlarm").Allowing(allNodesDown.Lenient().May...),
+		Inject:      on(allNodes, fillAndFreeDisks),
+	},
 	{
 		Name:        "write-fails",
 		Description: "Every write to the leader's disk fails (EIO).",
@@ -664,6 +764,7 @@ var harmlessFaults = []Fault{
 		Description: "Nothing is done for ten minutes.",
 		Hold:        10 * time.Minute,
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
+		NoRepairs:   true,
 		Inject:      doNothing,
 	},
 	{
@@ -671,6 +772,7 @@ var harmlessFaults = []Fault{
 		Description: "All processes of the leader are paused for two seconds, which must not count as a failure.",
 		Hold:        30 * time.Second,
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
+		NoRepairs:   true,
 		Inject:      on(leader, pauseFor(2*time.Second)),
 	},
 }
@@ -701,6 +803,7 @@ var hostFaults = []Fault{
 		Hold:        15 * time.Second,
 		Expect:      expectOnHosts(15*time.Second, 20*time.Second),
 		Alerts:      hostDown,
+		NoRepairs:   true,
 		Requires:    needsLab,
 		Inject:      unplugHost,
 	},
@@ -708,12 +811,13 @@ var hostFaults = []Fault{
 		Name: "host-isolated",
 		Description: "The leader's host, including its load balancer, is partitioned from all other hosts. " +
 			"Clients can still reach every host.",
-		Hold:     isolationHold,
-		Expect:   expectOnHosts(15*time.Second, 30*time.Second),
-		Alerts:   hostDown,
-		Requires: needsHosts,
-		Inject:   isolateHost,
-		Check:    CheckRoutedAround,
+		Hold:      isolationHold,
+		Expect:    expectOnHosts(15*time.Second, 30*time.Second),
+		Alerts:    hostDown,
+		NoRepairs: true,
+		Requires:  needsHosts,
+		Inject:    isolateHost,
+		Check:     CheckRoutedAround,
 	},
 	{
 		Name:        "zone-isolated",
@@ -721,6 +825,7 @@ var hostFaults = []Fault{
 		Hold:        isolationHold,
 		Expect:      expectOnHosts(15*time.Second, 30*time.Second),
 		Alerts:      hostDown,
+		NoRepairs:   true,
 		Requires:    needsZones,
 		Inject:      isolateZone,
 	},

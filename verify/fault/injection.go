@@ -22,6 +22,8 @@ import (
 // of this queue.
 type Target struct {
 	VHost, Queue string
+	// Stored is a second queue of the same type, which keeps its messages until the end. It may be empty.
+	Stored string
 	// Seed is the seed for any random choices that the fault makes.
 	Seed uint64
 	// Node is the node to impair, for a fault whose Overlap.OnNode is set. When faults overlap, the scenario's

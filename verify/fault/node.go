@@ -145,15 +145,18 @@ func beginRaftChaos(ctx context.Context, c *cluster.Cluster, node topology.NodeO
 	return c.Call(ctx, node, erlang.Fault("begin_raft_chaos", times), nil)
 }
 
-// endRaftChaos stops the chaos on a node, starts the replicas that it left stopped, and verifies that no
-// more Raft processes exit. It retries, because the node does not respond while it is booting or during a
-// chaos event, which takes up to eleven seconds.
+// endRaftChaos stops the chaos on a node, verifies that no more Raft processes exit, and waits until the
+// replicas that the chaos left stopped are running. It retries, because the node does not respond while it is
+// booting or during a chaos event, which takes up to eleven seconds.
 func endRaftChaos(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	// The argument is how long no Raft process may exit. It is longer than the interval between chaos events.
 	end := erlang.Fault("end_raft_chaos", (chaosInterval + time.Second).Milliseconds())
-	return await(ctx, bootTimeout, func(ctx context.Context) error {
-		return c.Call(ctx, node, end, nil)
-	})
+	err := await(ctx, bootTimeout, func(ctx context.Context) error { return c.Call(ctx, node, end, nil) })
+	if err != nil {
+		return err
+	}
+	_, err = awaitAgent(ctx, c, node)
+	return err
 }
 
 // needsRaftChaos is the Requires function of the Raft chaos fault, which older RabbitMQ versions do not

@@ -16,7 +16,6 @@ import (
 	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/doctor"
 	"warren/topology"
 	"warren/verify/fault/disk"
 )
@@ -38,9 +37,9 @@ func damageDisks(description string, do diskFault) action {
 	}
 }
 
-// healDisks clears the faults of the victims' disks and starts the nodes that are not running. If the
-// cluster does not recover in time, or if a node runs with all its queue replicas stopped, healDisks
-// restarts the victims, as an operator would, and records that in the injection's HealingNote.
+// healDisks clears the faults of the victims' disks, starts the nodes that are not running, and waits until
+// the agents have repaired the rest. If an agent leaves a repair to the operator, healDisks makes that
+// repair, and records it in the injection's HealingNote.
 func healDisks(ctx context.Context, c *cluster.Cluster, v victims, i *Injection) error {
 	if err := sendDiskCommands(ctx, c, v.nodes, disk.Command{Do: disk.Clear}); err != nil {
 		return err
@@ -48,17 +47,13 @@ func healDisks(ctx context.Context, c *cluster.Cluster, v victims, i *Injection)
 	if err := startAll(ctx, c, v.containers...); err != nil {
 		return err
 	}
-	recoveryErr := doctor.WaitRecovered(ctx, c, bootTimeout, doctor.NodeWithoutQueues)
-	if recoveryErr == nil || ctx.Err() != nil {
-		return recoveryErr
-	}
-	i.HealingNote = fmt.Sprintf("after the disk was healed, the cluster did not recover by itself (%v), so %s "+
-		"was restarted", recoveryErr, v.name)
-	if err := killRunning(ctx, c, v.nodes...); err != nil {
+	byHand, err := awaitAgents(ctx, c, v.nodes)
+	if err != nil {
 		return err
 	}
-	if err := startAll(ctx, c, v.containers...); err != nil {
-		return err
+	if byHand {
+		i.HealingNote = "the test repaired " + v.name + ", because automatic repairs were turned off or had " +
+			"used up their budget"
 	}
 	return awaitRecovered(ctx, c)
 }

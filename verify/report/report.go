@@ -60,6 +60,12 @@ type Scenario struct {
 	Took    time.Duration `json:"took"`
 	// Recovery is the time from when the last fault was healed until the cluster was fully healthy.
 	Recovery time.Duration `json:"recovery"`
+	// Repairs is the number of repairs that the nodes' agents attempted. Injected describes them.
+	Repairs int `json:"repairs,omitempty"`
+	// RepairsUnknown is true if there may have been more repairs, because an agent did not respond.
+	RepairsUnknown bool `json:"repairsUnknown,omitempty"`
+	// Outages has an entry for each fault that the cluster had to repair itself.
+	Outages []Outage `json:"outages,omitempty"`
 
 	// Verdict is the checker's evaluation of the scenario's history.
 	Verdict checker.Result `json:"verdict"`
@@ -75,6 +81,16 @@ type Scenario struct {
 	// failed. It is set only if a scenario with overlapping faults failed, and was then rerun with fewer
 	// faults.
 	Smallest string `json:"smallest,omitempty"`
+}
+
+// Outage is the time from the injection of a fault until every node served clients again without help.
+type Outage struct {
+	Took time.Duration `json:"took"`
+	// Limit is the time that was allowed. It includes Boot, the longest boot of a node that was restarted.
+	Limit time.Duration `json:"limit"`
+	Boot  time.Duration `json:"boot,omitempty"`
+	// Unserved describes what did not work when the limit passed. It is empty if service was back in time.
+	Unserved string `json:"unserved,omitempty"`
 }
 
 // Log is the output of one container during a scenario.

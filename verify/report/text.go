@@ -145,9 +145,13 @@ func (s Scenario) Summary() string {
 	if longest > 0 {
 		detail = "a single queue " + Duration(longest)
 	}
-	return fmt.Sprintf(", %s confirmed, %s lost, longest time without a confirm %s (%s), recovered in %s",
+	recovery := "recovered in " + Duration(s.Recovery)
+	if len(s.Outages) == 1 && len(s.Verdict.Faults) == 1 {
+		recovery = "repaired itself in " + Duration(s.Outages[0].Took)
+	}
+	return fmt.Sprintf(", %s confirmed, %s lost, longest time without a confirm %s (%s), %s",
 		Number(s.Verdict.Acknowledged), Number(s.Verdict.Lost.Count), s.formatLongestPause("", confirmPause),
-		detail, Duration(s.Recovery))
+		detail, recovery)
 }
 
 // Headline summarizes the run in one sentence.

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/cluster"
+	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/checker"
@@ -108,6 +109,26 @@ func TestShortSelectionPasses(t *testing.T) {
 				}
 			}
 			assert.Greater(t, stored, 100, "the cluster must have held messages that it could lose")
+		})
+	}
+}
+
+// TestFaultyDisksUnderTraffic covers the faults that fill a disk. This test has a stack of its own, because
+// other tests could have used up the repair budget of a shared stack.
+//
+//cluster:long
+func TestClusterRepairsItself(t *testing.T) {
+	rig := newClusterRig(livetest.Connect(t, livestack.New(t, map[string]any{}).MustUp()))
+	rig.Traffic.Rate = lightRate
+	for _, f := range fault.Standard() {
+		if f.Expect.RepairedWithin == 0 {
+			continue
+		}
+		t.Run(f.Name, func(t *testing.T) {
+			result, _ := runOnCluster(t, rig, Single(f, 0), busyMachineLimits())
+			require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
+			assert.Len(t, result.Outages, 1)
+			assert.Positive(t, result.Repairs)
 		})
 	}
 }

@@ -48,6 +48,11 @@ func (r ClusterRig) WithWorkload(w traffic.Workload) ClusterRig {
 	return r
 }
 
+// Supports reports whether a fault can be injected with the rig's type of queue.
+func (r ClusterRig) Supports(f fault.Fault) bool {
+	return !f.QuorumOnly || r.Queue.Type == topology.QuorumQueue
+}
+
 // lightRate is a number of messages per second that is just enough to reveal gaps of a tenth of a second.
 const lightRate = 20
 
@@ -116,6 +121,9 @@ func (r ClusterRig) Prepare(ctx context.Context, scenario string) (fault.Target,
 	target := fault.Target{
 		VHost: traffic.VHost,
 		Queue: fmt.Sprintf("%s%s-%d", QueuePrefix, scenario, time.Now().Unix()),
+	}
+	if r.Queue.Count == 0 {
+		target.Stored = r.queue(target.Queue).Stored().Name
 	}
 	return target, r.eachQueue(ctx, target, traffic.Queue.Declare)
 }

@@ -94,6 +94,8 @@ type Runner struct {
 	// RequireAlerts keeps each fault in effect until its required alerts have fired or are overdue, and fails
 	// a scenario if one does not fire.
 	RequireAlerts bool
+	// RequireRepairs applies the time limits for automatic repairs even if the stack has turned them off.
+	RequireRepairs bool
 }
 
 // Rig is the environment in which a scenario runs. It controls the cluster, its queues and the traffic.
@@ -143,6 +145,10 @@ func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.H
 	}
 	result := report.Scenario{Name: s.Name, Description: s.Description, Started: time.Now()}
 	for _, step := range s.Steps {
+		if rig, ok := r.Rig.(ClusterRig); ok && !rig.Supports(step.Fault) {
+			result.Skipped = "needs a workload with a quorum queue"
+			return result, history.History{}
+		}
 		availabilityErr := step.Fault.Available(r.Cluster)
 		// If it is unknown whether the fault can be injected into this cluster, try it anyway.
 		if availabilityErr != nil && !errors.Is(availabilityErr, fault.ErrAvailabilityUnknown) {
@@ -175,6 +181,7 @@ func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.H
 	guarantee, _ := checker.GuaranteeOf(h.Workload) // The checker reports an unknown workload.
 	result.Promise = s.describeGuarantees(guarantee, h.Speed)
 	result.Verdict = checker.Check(h, s.expectations())
+	result.Verdict.Violations = append(result.Verdict.Violations, e.violations...)
 	r.checkAlerts(ctx, s, h, &result)
 	result.Events = h.Events
 	result.Chart = report.NewChart(h, result.Verdict)
@@ -197,6 +204,8 @@ type execution struct {
 	result   *report.Scenario
 	// unhealed is true if a fault could not be healed.
 	unhealed atomic.Bool
+	// violations lists the violations that concern automatic repairs, which the history does not show.
+	violations []checker.Violation
 
 	mu           sync.Mutex // guards currentPhase and result.Injected
 	currentPhase string
@@ -270,7 +279,8 @@ func (e *execution) runFaults(ctx context.Context, target fault.Target) error {
 		return err
 	}
 	if e.scenario.Plan != nil {
-		if err := e.runPlan(ctx); err != nil {
+		err := e.recordRepairs(ctx, e.scenario.Name, false, func() error { return e.runPlan(ctx) })
+		if err != nil {
 			return err
 		}
 	}
@@ -297,10 +307,12 @@ func (e *execution) runStep(ctx context.Context, step Step, target fault.Target)
 	if err := wait.Sleep(ctx, step.Pause); err != nil {
 		return err
 	}
-	if err := e.injectAndHeal(ctx, step, target); err != nil {
-		return err
-	}
-	return e.awaitRecovery(ctx, step.Fault.Name)
+	return e.recordRepairs(ctx, step.Fault.Name, step.Fault.NoRepairs, func() error {
+		if err := e.injectAndHeal(ctx, step, target); err != nil {
+			return err
+		}
+		return e.awaitRecovery(ctx, step.Fault.Name)
+	})
 }
 
 var errNotRecovered = errors.New("the cluster did not recover")
@@ -361,7 +373,7 @@ func (e *execution) injectAndHeal(ctx context.Context, step Step, target fault.T
 
 	e.startPhase("hold")
 	injected := e.recorder.Now()
-	if err := e.hold(ctx, step); err != nil {
+	if err := e.holdOrAwaitRepair(ctx, step); err != nil {
 		return err
 	}
 	if err := e.awaitConfirms(ctx, step.Fault.Expect, injected); err != nil {

@@ -46,7 +46,7 @@ func (t *Traffic) startManyQueues(producerCtx context.Context, path Path) {
 	for i, q := range queues {
 		// Spread the queues' first messages evenly over one interval.
 		due := time.Now().Add(interval * time.Duration(i) / time.Duration(len(queues)))
-		all = append(all, &pacedQueue{queue: q.Name, due: due, interval: interval})
+		all = append(all, &pacedQueue{queue: q.Name, producer: q.Name, due: due, interval: interval})
 	}
 	for group := range slices.Chunk(all, (len(all)+maxManyQueuesConnections-1)/maxManyQueuesConnections) {
 		consumer := "consumer " + group[0].queue
@@ -97,6 +97,8 @@ func runForEachQueue(
 // preserved across reconnects.
 type pacedQueue struct {
 	queue string
+	// producer is the name of the client in the history, and the prefix of its message IDs.
+	producer string
 	// due is when the next message is to be published.
 	due      time.Time
 	interval time.Duration
@@ -111,8 +113,8 @@ var errNoConfirm = errors.New("no confirm")
 func (t *Traffic) publishPaced(ctx context.Context, conn *plainConn, path Path, q *pacedQueue) error {
 	for next := q.due; wait.Sleep(ctx, time.Until(next)) == nil; {
 		q.sent++
-		id := fmt.Sprintf("%s/%06d", q.queue, q.sent)
-		done := t.recorder.Attempt(q.queue, path.Name, id).Done
+		id := fmt.Sprintf("%s/%06d", q.producer, q.sent)
+		done := t.recorder.Attempt(q.producer, path.Name, id).Done
 		timeout := time.AfterFunc(checker.PlainConfirmTimeout, conn.abort) // also interrupts a blocked publish
 		confirmation, err := conn.PublishWithDeferredConfirm("", q.queue, false, false, amqp.Publishing{
 			MessageId: id, DeliveryMode: amqp.Persistent, Body: messageBody(id, t.config.Size)})

@@ -122,3 +122,50 @@ func (conn *plainConn) consumeEach(queue string, autoAck bool, handle func(amqp.
 		}
 	}
 }
+
+// startPlain starts the clients for Config.Plain.
+func (t *Traffic) startPlain(producerCtx context.Context) {
+	for _, path := range t.config.Paths {
+		t.startPlainConsumer(path)
+		t.startPlainProducer(producerCtx, path, t.config.Queue)
+	}
+	if t.config.Stored.Queue != "" {
+		t.startPlainProducer(producerCtx, t.config.Stored.path(), t.config.Stored.Queue)
+	}
+}
+
+// startPlainProducer starts a producer that reconnects if its channel closes or a confirm times out.
+func (t *Traffic) startPlainProducer(ctx context.Context, path Path, queue string) {
+	q := &pacedQueue{
+		queue: queue, producer: "producer " + path.Name,
+		due: time.Now(), interval: time.Duration(float64(time.Second) / t.config.Rate),
+	}
+	t.runWithReconnect(ctx, &t.producers, q.producer, path, func(conn *plainConn) error {
+		if err := conn.Confirm(false); err != nil {
+			return fmt.Errorf("enabling publisher confirms: %w", err)
+		}
+		return t.publishPaced(ctx, conn, path, q)
+	})
+}
+
+// startPlainConsumer starts a consumer that reconnects only if its subscription ends.
+func (t *Traffic) startPlainConsumer(path Path) {
+	const prefetch = 10
+	name := "consumer " + path.Name
+	t.runWithReconnect(t.consumerCtx, &t.consumers, name, path, func(conn *plainConn) error {
+		if err := conn.Qos(prefetch, 0, false); err != nil {
+			return fmt.Errorf("setting the prefetch count: %w", err)
+		}
+		deliveries, err := conn.Consume(t.config.Queue, "", false, false, false, false, nil)
+		if err != nil {
+			return fmt.Errorf("subscribing to the queue: %w", err)
+		}
+		for d := range deliveries {
+			t.recordDelivery(name, path, toDelivery(d), false)
+			if err := d.Ack(false); err != nil {
+				return fmt.Errorf("acknowledging a message: %w", err)
+			}
+		}
+		return errDisconnected
+	})
+}

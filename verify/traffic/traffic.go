@@ -46,6 +46,9 @@ type Config struct {
 	// EarlyAck makes the consumers acknowledge messages before processing them. It demonstrates the resulting
 	// message loss, and that the checker detects it.
 	EarlyAck bool
+	// Plain replaces Warren's client library with amqp091-go and a simple reconnect loop. It only supports
+	// workloads whose clients do nothing but publish and consume.
+	Plain bool
 }
 
 // String describes the traffic in a sentence.
@@ -125,6 +128,10 @@ func (t *Traffic) start(producerCtx context.Context) error {
 	// Only the ManyQueues workload sets Count.
 	if t.config.Workload.Queue.Count > 0 {
 		t.startManyQueues(producerCtx, t.config.Paths[0])
+		return nil
+	}
+	if t.config.Plain {
+		t.startPlain(producerCtx)
 		return nil
 	}
 	for _, path := range t.config.Paths {

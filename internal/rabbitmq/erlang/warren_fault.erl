@@ -2,10 +2,12 @@
 -module(warren_fault).
 
 -export([restore_memory_limit/1, restore_disk_limit/1, exhaust_memory/1, clock_offset/1, has_fake_clock/1,
-         use_cookie/1, begin_raft_chaos/1, end_raft_chaos/1, roll_over_wal/1, force_checkpoints/1, self_test/1]).
+         use_cookie/1, begin_raft_chaos/1, end_raft_chaos/1, roll_over_wal/1, force_checkpoints/1,
+         stop_vhost/1, resume_vhost_reconciliation/1, crash_replicas/1, stop_raft_system/1,
+         is_raft_system_running/1, self_test/1]).
 
-%% These modules and functions only exist in some series, so the self-test does not require them.
--series_specific([rabbit_chaos, {rabbit_quorum_queue, restart_server, 1}]).
+%% This module only exists in some series, so the self-test does not require it.
+-series_specific([rabbit_chaos]).
 
 %% The next two functions reset a limit to the node's configured value.
 restore_memory_limit(_) ->
@@ -52,11 +54,9 @@ begin_raft_chaos(#{<<"interval">> := Interval, <<"timeout">> := Timeout}) ->
         error(no_raft_process_has_exited)
     end.
 
-%% end_raft_chaos restarts the replicas that the chaos has left stopped, and checks that no Raft process exits for the
-%% given number of milliseconds.
+%% end_raft_chaos stops the chaos, and checks that no Raft process exits for the given number of milliseconds.
 end_raft_chaos(Quiet) ->
     ok = rabbit_chaos:stop(),
-    _ = [rabbit_quorum_queue:restart_server({Name, node()}) || Name <- replicas(), whereis(Name) =:= undefined],
     monitor_raft(),
     receive
         {'DOWN', _, _, Process, Reason} -> error({raft_process_has_exited, Process, Reason})
@@ -81,17 +81,87 @@ force_checkpoints(_) ->
     _ = [ra:cast_aux_command({Name, node()}, force_checkpoint) || rabbit_fifo:version() >= 8, Name <- replicas()],
     ok.
 
+%% stop_vhost leaves a virtual host as RabbitMQ does when it gives up after repeated crashes. It shuts the
+%% processes down in order. If it killed their supervisor, a new message store could open the files of the
+%% users' classic queues while the old one is still writing to them.
+stop_vhost(VHost) ->
+    lists:foreach(fun pause_vhost_reconciliation/1, [node() | nodes()]),
+    ok = supervisor:terminate_child(rabbit_vhost_sup_sup, vhost_supervisor(VHost)),
+    false = rabbit_vhost_sup_sup:is_vhost_alive(VHost),
+    ok.
+
+%% vhost_supervisor returns the topmost supervisor of a virtual host.
+vhost_supervisor(VHost) ->
+    {ok, Inner} = rabbit_vhost_sup_sup:get_vhost_sup(VHost),
+    [Outer] = [Pid || {_, Pid, _, _} <- supervisor:which_children(rabbit_vhost_sup_sup),
+                      lists:keymember(Inner, 2, supervisor:which_children(Pid))],
+    Outer.
+
+%% During its first five minutes, a node starts the stopped virtual hosts of all nodes. Pausing that makes a
+%% new cluster behave like one that has been running for a while.
+pause_vhost_reconciliation(Node) ->
+    case erpc:call(Node, application, get_env, [rabbit, vhost_process_reconciliation_enabled, true]) of
+        true ->
+            ok = erpc:call(Node, persistent_term, put, [{?MODULE, reconciliation}, paused]),
+            set_vhost_reconciliation(Node, false);
+        false ->
+            ok
+    end.
+
+resume_vhost_reconciliation(_) ->
+    _ = [set_vhost_reconciliation(Node, true)
+         || Node <- [node() | nodes()], erpc:call(Node, persistent_term, erase, [{?MODULE, reconciliation}])],
+    ok.
+
+set_vhost_reconciliation(Node, Enabled) ->
+    ok = erpc:call(Node, application, set_env, [rabbit, vhost_process_reconciliation_enabled, Enabled]).
+
+%% crash_replicas kills the replicas of quorum queues on the given nodes until their supervisors give up, which
+%% they do after three crashes within five seconds.
+crash_replicas(#{<<"vhost">> := VHost, <<"queues">> := Queues, <<"nodes">> := Nodes}) ->
+    Servers = [{server_name(VHost, Queue), binary_to_atom(Node)} || Queue <- Queues, Node <- Nodes],
+    running(Servers) =/= [] orelse error(no_replica_is_running),
+    kill_until_stopped(Servers, 25).
+
+kill_until_stopped(_, 0) ->
+    error(the_replicas_keep_restarting);
+kill_until_stopped(Servers, Attempts) ->
+    _ = [exit(Pid, kill) || Pid <- running(Servers)],
+    timer:sleep(400),
+    case running(Servers) of
+        [] -> ok;
+        _ -> kill_until_stopped(Servers, Attempts - 1)
+    end.
+
+running(Servers) ->
+    [Pid || {Name, Node} <- Servers, Pid <- [erpc:call(Node, erlang, whereis, [Name])], is_pid(Pid)].
+
+server_name(VHost, Queue) ->
+    {ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Queue)),
+    {Name, _} = amqqueue:get_pid(Q),
+    Name.
+
+%% stop_raft_system leaves the node running without its quorum queues, as a disk error does.
+stop_raft_system(_) ->
+    ok = supervisor:terminate_child(ra_systems_sup, quorum_queues),
+    false = is_raft_system_running(null),
+    ok.
+
+is_raft_system_running(_) ->
+    is_pid(whereis(ra_log_wal)).
+
 %% self_test skips the faults that would break the node.
 self_test(_) ->
     case code:ensure_loaded(rabbit_chaos) of
         {module, _} ->
-            [] = [{begin_quorum_chaos, 1}, {stop, 0}] -- rabbit_chaos:module_info(exports),
-            true = erlang:function_exported(rabbit_quorum_queue, restart_server, 1);
+            [] = [{begin_quorum_chaos, 1}, {stop, 0}] -- rabbit_chaos:module_info(exports);
         {error, _} ->
             true
     end,
     ok = restore_memory_limit(null),
     ok = restore_disk_limit(null),
     [_, _, _ | _] = monitor_raft(),
+    true = is_raft_system_running(null),
+    true = is_pid(vhost_supervisor(<<"/">>)),
     ok = roll_over_wal(null),
     ok = force_checkpoints(null).

@@ -27,10 +27,36 @@ const (
 type inspection struct {
 	State appState `json:"state"`
 	// Limit names a limit that makes the node refuse new clients.
-	Limit    string    `json:"limit"`
+	Limit string `json:"limit"`
+	// Starved is true if that limit is a resource of the Erlang VM, such as its file descriptors.
+	Starved  bool      `json:"starved"`
 	Problems []problem `json:"problems"`
+
+	// The agent adds the remaining fields.
+
+	// Expired is true if the report is older than inspectionLifetime.
+	Expired bool `json:"-"`
+	// LacksData is true if the node had no data for one of its replicas when they were last inspected.
+	LacksData bool `json:"-"`
 	// WrittenAt is the time at which the node wrote the report.
 	WrittenAt time.Time `json:"-"`
+}
+
+// has reports whether the inspection has found a problem of the given kind.
+func (i inspection) has(kind peer.ProblemKind) bool {
+	return slices.ContainsFunc(i.Problems, func(p problem) bool { return p.Kind == kind })
+}
+
+// metadataStopped reports whether the node's replica of the metadata store has stopped.
+func (i inspection) metadataStopped() bool {
+	return slices.ContainsFunc(i.Problems, func(p problem) bool {
+		return p.VHost == "" && p.Name == "rabbitmq_metadata"
+	})
+}
+
+// complete reports whether the node was able to inspect its queues, virtual hosts and maintenance flag.
+func (i inspection) complete() bool {
+	return i.State == appRunning && !i.has(peer.RaftSystemStopped) && !i.metadataStopped()
 }
 
 // inspectionLifetime is the time after which the problems of an inspection are no longer relied on.
@@ -50,30 +76,58 @@ func (t *inspectionTracker) add(next inspection) {
 	if next.WrittenAt.Equal(t.last.WrittenAt) {
 		return
 	}
-	hasFlag := slices.ContainsFunc(next.Problems, func(p problem) bool {
-		return p.Kind == peer.StaleMaintenanceFlag
-	})
-	t.flagSetByDrain = next.State == appDrained || (t.flagSetByDrain && hasFlag)
-	if t.flagSetByDrain {
-		next.State = appDrained
-		next.Problems = nil
+	t.followDrain(next)
+	previous := map[string]problem{}
+	for _, p := range t.last.Problems {
+		previous[p.key()] = p
+	}
+	for i := range next.Problems {
+		p := &next.Problems[i]
+		if t.flagSetByDrain {
+			p.Obstacle = "the node was drained, and `rabbitmq-upgrade revive` has not cleared its maintenance flag"
+		}
+		p.Sightings = countSightings(previous[p.key()], *p)
 	}
 
-	sightings := map[string]int{}
-	for _, p := range t.last.Problems {
-		sightings[p.key()] = p.Sightings
-	}
-	for i, p := range next.Problems {
-		next.Problems[i].Sightings = sightings[p.key()] + 1
+	next.LacksData = t.last.LacksData
+	if next.complete() {
+		next.LacksData = slices.ContainsFunc(next.Problems, func(p problem) bool { return p.NoData && p.confirmed() })
 	}
 	t.last = next
+}
+
+// followDrain updates flagSetByDrain for the next inspection.
+func (t *inspectionTracker) followDrain(next inspection) {
+	switch {
+	case next.State != appRunning:
+		t.flagSetByDrain = next.State == appDrained
+	case !next.complete():
+		// The flag is unknown.
+	case !next.has(peer.StaleMaintenanceFlag):
+		t.flagSetByDrain = false
+	case t.last.complete() && !t.last.has(peer.StaleMaintenanceFlag) && next.has(peer.ReplicaStopped):
+		// The node was drained and its listeners were resumed between two inspections.
+		t.flagSetByDrain = true
+	}
+}
+
+// countSightings returns the sightings of a problem, given the same problem in the previous inspection.
+func countSightings(previous, current problem) int {
+	switch {
+	case current.Obstacle != previous.Obstacle:
+		return 1
+	case current.Process != "" && current.Process == previous.Process:
+		return previous.Sightings // The replica is still reading its log, and has not crashed again.
+	default:
+		return previous.Sightings + 1
+	}
 }
 
 // current returns the last inspection. An old inspection only keeps its state, so that a node that freezes
 // while it is drained still counts as drained.
 func (t *inspectionTracker) current(now time.Time) inspection {
 	if now.Sub(t.last.WrittenAt) > inspectionLifetime {
-		return inspection{State: t.last.State}
+		return inspection{State: t.last.State, Expired: true}
 	}
 	return t.last
 }
@@ -81,7 +135,7 @@ func (t *inspectionTracker) current(now time.Time) inspection {
 // impairment returns the clients that the node cannot serve. A replica only counts once it is confirmed to
 // have stopped, because it is also missing for a moment while its queue is declared or deleted.
 func (i inspection) impairment() peer.Impairment {
-	impairment := peer.Impairment{Limit: i.Limit}
+	impairment := peer.Impairment{Limit: i.Limit, MetadataStopped: i.metadataStopped()}
 	for _, p := range i.Problems {
 		switch {
 		case p.Kind == peer.VHostStopped:

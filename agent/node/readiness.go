@@ -1,8 +1,8 @@
 package node
 
 import (
-	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -100,7 +100,7 @@ func (s healthState) queuesStopped() bool { return s.RaftStoppedFor >= raftStopp
 
 // serving reports whether the node is known to be in service, although it may be impaired.
 func (s healthState) serving() bool {
-	return s.Inspection.State == appRunning && ownReadiness(s).State == stateReady
+	return s.Inspection.State == appRunning && !s.Inspection.Expired && ownReadiness(s).State == stateReady
 }
 
 // readinessOf decides whether a node should get clients. An impaired node gets no new clients while another
@@ -115,6 +115,8 @@ func readinessOf(s healthState) readiness {
 		return own
 	case impairment.Limit != "":
 		return readiness{stateDrain, "the node has reached a limit: " + impairment.Limit}
+	case impairment.MetadataStopped:
+		return readiness{stateDrain, "the metadata store has stopped on the node"}
 	case impairment.StoppedVHosts > 0:
 		return readiness{stateDrain, "a virtual host has stopped on the node"}
 	default:
@@ -122,17 +124,16 @@ func readinessOf(s healthState) readiness {
 	}
 }
 
-// compareImpairments orders impairments from the mildest to the worst. A limit affects all new clients, a stopped
-// virtual host affects some of them, and a stopped replica affects the consumers of one queue.
+// compareImpairments orders impairments from the mildest to the worst. A stopped replica affects the
+// consumers of one queue, a stopped virtual host affects more clients, and the rest affects all new clients.
 func compareImpairments(a, b peer.Impairment) int {
-	switch {
-	case a.Limit == "" && b.Limit != "":
-		return -1
-	case a.Limit != "" && b.Limit == "":
-		return 1
-	default:
-		return cmp.Or(cmp.Compare(a.StoppedVHosts, b.StoppedVHosts), cmp.Compare(a.StoppedReplicas, b.StoppedReplicas))
+	severity := func(i peer.Impairment) []int {
+		if i.Limit != "" || i.MetadataStopped {
+			return []int{math.MaxInt}
+		}
+		return []int{i.StoppedVHosts, i.StoppedReplicas}
 	}
+	return slices.Compare(severity(a), severity(b))
 }
 
 // ownReadiness decides whether a node should get clients, regardless of the other nodes. A node is only taken

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -40,6 +41,11 @@ type problem struct {
 	// ID distinguishes the problems of one kind. For a replica it is Ra's UID, so a rebuilt replica has a new
 	// budget.
 	ID string `json:"id"`
+	// NoData is true for a replica whose files are missing.
+	NoData bool `json:"noData"`
+	// Process is set for a replica that is reading its log. It changes when Ra restarts the replica after a
+	// crash, and only such a change counts as a sighting.
+	Process string `json:"process"`
 	// Sightings is the number of consecutive observations that have shown the problem.
 	Sightings int `json:"-"`
 }
@@ -67,6 +73,11 @@ type situation struct {
 	OutOfService bool
 	// InMinority is true if the node is not connected to a majority, so that its metadata may be outdated.
 	InMinority bool
+	// Starved is true if the Erlang VM has run out of a resource, so that a repair inside it would fail.
+	Starved bool
+	// LacksData is true if the node has no data for one of its replicas. A boot turns that replica into an empty
+	// voter, which is only harmless while the queue has a leader.
+	LacksData bool
 
 	// The remaining fields are expensive to observe, so they are only set when a repair would otherwise be due.
 
@@ -95,6 +106,9 @@ func planRepairs(s situation) repairPlan {
 		}
 		attempts := s.History.recentAttempts(p.key(), s.Now)
 		p.Attempts = len(attempts)
+		if p.Process != "" {
+			p.Attempts = p.Sightings - 1 // These are Ra's own restarts.
+		}
 		p.Exhausted = p.Attempts >= repairBudget
 		p.Obstacle = s.obstacleTo(p)
 		plan.Problems = append(plan.Problems, p)
@@ -109,7 +123,7 @@ func planRepairs(s situation) repairPlan {
 func (s situation) obstacleTo(p problem) string {
 	switch {
 	case p.Exhausted:
-		return fmt.Sprintf("%d repairs within an hour have not helped", p.Attempts)
+		return cmp.Or(p.Obstacle, fmt.Sprintf("%d repairs within an hour have not helped", repairBudget))
 	case p.Obstacle != "":
 		return p.Obstacle
 	case s.Disabled:
@@ -118,10 +132,14 @@ func (s situation) obstacleTo(p problem) string {
 		return "the node has been taken out of service"
 	case s.InMinority && !p.needsNodeRestart():
 		return "the node is not connected to a majority of the cluster"
+	case s.Starved && !p.needsNodeRestart():
+		return "the node has run out of file descriptors, Erlang processes or Erlang ports"
 	case s.DiskError != nil:
 		return s.DiskError.Error()
 	case s.NoPeerServes && p.isHang():
 		return "no other node is serving clients, so the cause may be outside this node"
+	case s.NoPeerServes && s.LacksData && p.needsNodeRestart():
+		return "the node has no data for one of its replicas, so the other nodes must be serving before it restarts"
 	case s.RestartError != nil && p.needsNodeRestart():
 		return s.RestartError.Error()
 	default:

@@ -19,6 +19,7 @@ func confirmedProblem(kind peer.ProblemKind) problem {
 
 func TestWhichProblemsAreRepaired(t *testing.T) {
 	inNode := []peer.ProblemKind{peer.ReplicaStopped, peer.VHostStopped, peer.StaleMaintenanceFlag}
+	nodeRestarts := []peer.ProblemKind{peer.RaftSystemStopped, peer.VMFrozen, peer.BootStalled}
 	for name, test := range map[string]struct {
 		situation situation
 		repaired  []peer.ProblemKind
@@ -29,9 +30,9 @@ func TestWhichProblemsAreRepaired(t *testing.T) {
 		"a full disk":       {situation{DiskError: errors.New("full")}, nil},
 		"an unsafe restart": {situation{RestartError: errors.New("over the limit")}, inNode},
 		"no serving peer":   {situation{NoPeerServes: true}, append(inNode, peer.RaftSystemStopped)},
-		"in a minority": {
-			situation{InMinority: true}, []peer.ProblemKind{peer.RaftSystemStopped, peer.VMFrozen, peer.BootStalled},
-		},
+		"no descriptors":    {situation{Starved: true}, nodeRestarts},
+		"an empty voter":    {situation{LacksData: true, NoPeerServes: true}, inNode},
+		"in a minority":     {situation{InMinority: true}, nodeRestarts},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var repaired []peer.ProblemKind
@@ -92,9 +93,24 @@ func TestInspectionsAreCountedOnce(t *testing.T) {
 	assert.Empty(t, tracker.current(time.Unix(100, 0)).Problems, "the inspection has expired")
 
 	add(3, appDrained)
-	assert.Empty(t, add(4, appRunning, peer.StaleMaintenanceFlag, peer.ReplicaStopped).Problems,
+	assert.NotEmpty(t, add(4, appRunning, peer.StaleMaintenanceFlag).Problems[0].Obstacle,
 		"resuming the listeners does not end a drain")
-	assert.Len(t, add(5, appRunning, peer.ReplicaStopped).Problems, 1, "a revive has skipped a replica")
+	assert.Empty(t, add(5, appRunning, peer.ReplicaStopped).Problems[0].Obstacle, "a revive has skipped a replica")
+	assert.NotEmpty(t, add(6, appRunning, peer.ReplicaStopped, peer.StaleMaintenanceFlag).Problems[0].Obstacle,
+		"a drain took place between two inspections")
+}
+
+func TestASlowRecoveryIsOnlyAProblemIfItKeepsCrashing(t *testing.T) {
+	planAfter := func(processes string) repairPlan {
+		var tracker inspectionTracker
+		for i, process := range processes {
+			p := problem{Problem: peer.Problem{Kind: peer.ReplicaStopped, Obstacle: "crashes"}, Process: string(process)}
+			tracker.add(inspection{State: appRunning, WrittenAt: time.Unix(int64(i), 0), Problems: []problem{p}})
+		}
+		return planRepairs(situation{Problems: tracker.last.Problems})
+	}
+	assert.Zero(t, planAfter("aaaaaaaaaaaa"))
+	assert.True(t, planAfter("aabbccddeeff").Problems[0].Exhausted)
 }
 
 func TestOnlyABootThatStandsStillIsAProblem(t *testing.T) {

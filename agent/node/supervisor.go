@@ -100,6 +100,8 @@ func (s *supervisor) observe(current *situation) {
 	current.OutOfService = health.Stopping || health.Inspection.State == appDrained ||
 		health.Inspection.State == appStopped
 	current.InMinority = health.Pulse != nil && health.Pulse.inMinority()
+	current.Starved = health.Inspection.Starved
+	current.LacksData = health.Inspection.LacksData
 	current.Problems = append(slices.Clone(health.Inspection.Problems),
 		problem{Problem: peer.Problem{Kind: peer.VMFrozen}, Sightings: health.FrozenProbes})
 	if s.isBooting() {
@@ -116,8 +118,8 @@ func (s *supervisor) checkSafety(ctx context.Context, current *situation, due []
 		return
 	}
 	p := due[i]
-	current.NoPeerServes = p.isHang() && len(s.servingPeers(ctx)) == 0
-	if current.NoPeerServes {
+	current.NoPeerServes = len(s.servingPeers(ctx)) == 0
+	if current.obstacleTo(p) != "" {
 		return
 	}
 

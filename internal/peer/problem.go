@@ -53,6 +53,9 @@ type Problem struct {
 type Impairment struct {
 	// Limit names a limit that makes the node refuse all new clients, such as "connection_max".
 	Limit string `json:"limit,omitempty"`
+	// MetadataStopped is true if the node's replica of the metadata store has stopped, which also affects all
+	// new clients.
+	MetadataStopped bool `json:"metadataStopped,omitempty"`
 	// StoppedVHosts is the number of virtual hosts whose clients the node refuses.
 	StoppedVHosts int `json:"stoppedVhosts,omitempty"`
 	// StoppedReplicas is the number of stopped replicas. Their consumers on this node receive nothing.

@@ -27,12 +27,23 @@
 %% start starts writing inspections to a file. The file stays open, so that a node that has run out of file
 %% descriptors can still report that.
 start(Path) ->
-    spawn(fun() ->
+    spawn(fun() -> supervise(Path) end),
+    ok.
+
+%% supervise runs the module's process, and restarts it unless it exits with the reason shutdown.
+supervise(Path) ->
+    {_, Ref} = spawn_monitor(fun() ->
         true = register(?MODULE, self()),
         {ok, File} = file:open(Path, [write, raw]),
         loop(File)
     end),
-    ok.
+    receive
+        {'DOWN', Ref, _, _, shutdown} ->
+            ok;
+        {'DOWN', Ref, _, _, _} ->
+            timer:sleep(?INTERVAL),
+            supervise(Path)
+    end.
 
 loop(File) ->
     try
@@ -63,8 +74,12 @@ with_timeout(F) ->
 
 inspect() ->
     case state() of
-        running -> #{state => running, limit => reached_limit(), problems => [public(P) || P <- problems()]};
-        State -> #{state => State}
+        running ->
+            Resources = exhausted_resources(),
+            #{state => running, limit => hd(Resources ++ reached_limits() ++ [<<>>]), starved => Resources =/= [],
+              problems => [public(Problem) || Problem <- problems()]};
+        State ->
+            #{state => State}
     end.
 
 %% A drain suspends the listeners before it stops any replica, and a revive resumes them after it has started
@@ -109,16 +124,17 @@ stopped_raft_systems() ->
         [] ->
             [];
         [System | _] ->
-            case lists:any(fun is_starting_raft_process/1, processes()) of
+            case lists:any(fun is_restarting_raft/1, processes()) of
                 true -> [Problem#{name => System, obstacle => <<"RabbitMQ is restarting it">>}];
                 false -> [Problem#{name => System}]
             end
     end.
 
-%% A supervisor waits in proc_lib while its child starts. Reading a long write-ahead log can take minutes.
-is_starting_raft_process(Pid) ->
+%% A supervisor waits in its own module while a child stops, and in proc_lib while a child starts. Reading a long
+%% write-ahead log can take minutes.
+is_restarting_raft(Pid) ->
     case process_info(Pid, current_function) of
-        {_, {proc_lib, _, _}} ->
+        {_, {Current, _, _}} when Current =:= supervisor; Current =:= proc_lib ->
             {_, Module, _} = proc_lib:translate_initial_call(Pid),
             lists:member(Module, [ra_systems_sup, ra_system_sup, ra_log_sup, ra_log_wal_sup]);
         _ ->
@@ -138,15 +154,21 @@ stopped_queue_replicas() ->
     [stopped_queue_replica(Queue, Server)
      || Queue <- rabbit_amqqueue:list_local_quorum_queues(),
         {Server, _} <- [amqqueue:get_pid(Queue)],
-        whereis(Server) =:= undefined].
+        whereis(Server) =:= undefined orelse is_recovering(Server)].
+
+%% Ra never gives up on a replica that takes several seconds to reach a corrupted entry of its log. A recovering
+%% replica is therefore reported with its process. The agent ignores it unless the process keeps changing.
+is_recovering(Server) ->
+    lists:any(fun(Row) -> lists:member(element(2, Row), [init, recover]) end, ets:lookup(ra_state, Server)).
 
 stopped_queue_replica(Queue, Server) ->
     {resource, VHost, queue, Name} = amqqueue:get_name(Queue),
-    Problem = #{kind => 'replica-stopped', vhost => VHost, name => Name},
+    Problem = #{kind => 'replica-stopped', id => atom_to_binary(Server), vhost => VHost, name => Name},
     UID = ra_directory:uid_of(quorum_queues, Server),
-    case is_current(UID, amqqueue:get_type_state(Queue)) of
-        true -> Problem#{id => UID, repair => restarter(quorum_queues, Server)};
-        false -> Problem#{id => atom_to_binary(Server), obstacle => <<"the node has no data for this replica">>}
+    case {whereis(Server), is_current(UID, amqqueue:get_type_state(Queue))} of
+        {undefined, true} -> Problem#{id := UID, repair => restarter(quorum_queues, Server)};
+        {undefined, false} -> Problem#{noData => true, obstacle => <<"the node has no data for this replica">>};
+        {Pid, _} -> Problem#{process => text("~w", [Pid]), obstacle => <<"it keeps crashing while it reads its log">>}
     end.
 
 %% is_current returns false if there is no local data, or if it belongs to an earlier queue with the same
@@ -165,7 +187,7 @@ stopped_vhosts(StoppedReplicas) ->
 %% help to elect a leader that lacks confirmed messages.
 stopped_vhost(VHost, StoppedReplicas) ->
     Problem = #{kind => 'vhost-stopped', id => VHost, vhost => VHost},
-    WithoutData = [Name || #{vhost := V, name := Name, obstacle := _} <- StoppedReplicas, V =:= VHost],
+    WithoutData = [Name || #{vhost := V, name := Name, noData := true} <- StoppedReplicas, V =:= VHost],
     case {rabbit_vhost_sup_sup:get_vhost_sup(VHost), WithoutData} of
         {{ok, _}, _} -> Problem#{obstacle => <<"RabbitMQ is restarting it">>};
         {_, [Name | _]} -> Problem#{obstacle => <<"the replica of queue ", Name/binary, " must be rebuilt first">>};
@@ -178,9 +200,9 @@ maintenance_flag() ->
      || rabbit_maintenance:is_being_drained_local_read(node()),
         not lists:any(fun(Pid) -> has_frame(rabbit_maintenance, drain, stack(Pid)) end, processes())].
 
-%% reached_limit names a limit that makes this node refuse new clients. An unset limit is the atom infinity,
-%% which compares greater than every number.
-reached_limit() ->
+%% reached_limits names the settings that make this node refuse new clients. An unset limit is the atom
+%% infinity, which compares greater than every number.
+reached_limits() ->
     Listeners = [L || #{protocol := rabbit_connection_sup} = L <- maps:values(ranch:info())],
     Connections = lists:max([0 | [Count || #{active_connections := Count} <- Listeners]]),
     ChannelMax = application:get_env(rabbit, channel_max_per_node, infinity),
@@ -188,12 +210,18 @@ reached_limit() ->
         {<<"connection_max">>, Connections >= application:get_env(rabbit, connection_max, infinity)},
         {<<"ranch_connection_max">>, lists:any(fun is_listener_full/1, Listeners)},
         {<<"channel_max_per_node">>,
-         is_integer(ChannelMax) andalso rabbit_channel_tracking:channel_count_on_node(node()) >= ChannelMax},
+         is_integer(ChannelMax) andalso rabbit_channel_tracking:channel_count_on_node(node()) >= ChannelMax}
+    ],
+    [Name || {Name, true} <- Checks].
+
+%% exhausted_resources names the resources without which neither a client can connect nor a repair succeed.
+exhausted_resources() ->
+    Checks = [
         {<<"Erlang processes">>, erlang:system_info(process_count) + ?RESERVE > erlang:system_info(process_limit)},
         {<<"Erlang ports">>, erlang:system_info(port_count) + ?RESERVE > erlang:system_info(port_limit)},
         {<<"file descriptors">>, is_out_of_descriptors()}
     ],
-    hd([Name || {Name, true} <- Checks] ++ [<<>>]).
+    [Name || {Name, true} <- Checks].
 
 %% Ranch's limit applies to each of a listener's connection supervisors.
 is_listener_full(#{active_connections := Count, max_connections := Max, transport_options := Options}) ->
@@ -226,6 +254,7 @@ repair_if(IsSelected) ->
      || state() =:= running,
         Problem <- problems(),
         IsSelected(Problem),
+        not maps:is_key(process, Problem),
         state() =:= running,
         {error, Error} <- [attempt(Problem)]].
 
@@ -256,12 +285,13 @@ diagnose(_) ->
     After = reductions(),
     Executed = lists:sum([Count - maps:get(Pid, Before, 0) || {Pid, Count} <- maps:to_list(After)]),
     Stacks = [{Pid, stack(Pid)} || Pid <- maps:keys(After)],
+    UsesDisk = [Pid || {Pid, [{prim_file, _, _, _} | _]} <- Stacks] =/= [],
     Waiting = lists:usort([Stack || {Pid, Stack} <- Stacks, is_part_of_boot(Pid, Stack)]),
     %% Replicas keep following their leaders while the boot waits for Erlang's name server. That is no progress.
     {InGlobal, Others} = lists:partition(fun(Stack) -> lists:keymember(global, 1, Stack) end, Waiting),
     #{
         booting => rabbit:is_booting(),
-        busy => Executed > ?BUSY_REDUCTIONS orelse [Pid || {Pid, [{prim_file, _, _, _} | _]} <- Stacks] =/= [],
+        busy => InGlobal =:= [] andalso (Executed > ?BUSY_REDUCTIONS orelse UsesDisk),
         waiting => [describe(Stack) || Stack <- lists:sublist(InGlobal ++ Others, 10)],
         raftIndex => if InGlobal =:= [] -> raft_index(); true -> 0 end,
         peers => lists:sort(nodes()),

@@ -14,6 +14,8 @@ const (
 	FeatureDeployment Feature = "deployment"
 	// FeatureMessages moves messages between queues inside RabbitMQ.
 	FeatureMessages Feature = "moving messages"
+	// FeatureInspection lets `warren status` and `warren doctor` look for problems inside a node.
+	FeatureInspection Feature = "inspection"
 	// FeatureBackup backs up and restores the nodes' data.
 	FeatureBackup Feature = "backup"
 	// FeaturePulse makes each node send a health report, called a pulse, several times a second to Warren's
@@ -35,6 +37,7 @@ const (
 // consequences describes what happens without each feature.
 var consequences = map[Feature]string{
 	FeatureDeployment: "Warren cannot deploy or operate a cluster",
+	FeatureInspection: "`warren doctor` cannot detect hung processes, full queues or stuck consumers",
 	FeatureMessages:   "`warren move-queue` and `warren dead-letters` are unavailable",
 	FeatureBackup:     "`warren backup` is unavailable, because the backup could not be restored",
 	FeaturePulse: "HAProxy keeps sending clients to a node that hangs or is cut off, and the " +

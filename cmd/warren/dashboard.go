@@ -36,10 +36,11 @@ The dashboard has no login, so anyone who can reach the --listen address can see
 			if err != nil {
 				return err
 			}
+			watcher := doctor.Watcher{Cluster: c}
 			server := dashboard.Server{
 				Stack: monitoring.FromOutputs(c.Outputs()), Source: prometheusClient,
 				Observe: func(ctx context.Context) (dashboard.Picture, error) {
-					status, err := doctor.Observe(ctx, c)
+					status, err := watcher.Check(ctx)
 					return dashboard.NewPicture(status), err
 				},
 			}

@@ -73,7 +73,7 @@ func writeDiagnosisGroup(text *strings.Builder, group []doctor.Diagnosis) {
 	for i, d := range group {
 		if i < maxDiagnosesPerGroup {
 			findings = append(findings, d.Found)
-			fix = append(fix, unseenLines(d.Fix, fix)...)
+			fix = mergeSteps(fix, d.Fix)
 		} else if len(unseenLines(d.Fix, fix)) > 0 {
 			omitted++
 		}
@@ -97,6 +97,20 @@ func writeDiagnosisGroup(text *strings.Builder, group []doctor.Diagnosis) {
 		writeLine(text, "Fix", i == 0, line)
 	}
 	text.WriteString("\n")
+}
+
+// mergeSteps adds the steps that merged lacks. Each goes before the next step that both lists share, so that
+// a harmless step for the second node is never printed below the last resort for the first.
+func mergeSteps(merged, steps []string) []string {
+	position := len(merged)
+	for _, step := range slices.Backward(steps) {
+		if i := slices.Index(merged, step); i >= 0 {
+			position = min(position, i)
+		} else {
+			merged = slices.Insert(merged, position, step)
+		}
+	}
+	return merged
 }
 
 // unseenLines returns the lines that are not in shown.

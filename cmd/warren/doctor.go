@@ -87,7 +87,10 @@ func printDeadLetterHint(ctx context.Context, out io.Writer, c *cluster.Cluster,
 	if !slices.ContainsFunc(queues, func(q plan.Queue) bool { return q.Messages.Or(0) > 0 }) {
 		return
 	}
-	deadLetterQueues, _ := deadletters.Find(ctx, c) // If this fails, the diagnoses already explain why.
+	deadLetterQueues, err := deadletters.Find(ctx, c)
+	if err != nil {
+		fmt.Fprintln(out, "Could not look for dead-lettered messages:", terminal.Escape(err.Error()))
+	}
 	for _, q := range queues {
 		if n := q.Messages.Or(0); n > 0 && slices.Contains(deadLetterQueues, rabbitmq.QueueName(q.QueueID)) {
 			fmt.Fprintf(out, "%s contains %s. Run `warren dead-letters list%s` to see the reasons.\n",

@@ -27,6 +27,9 @@ func newStatus(opts *options) *cobra.Command {
 		Long: `Show the state of the nodes, queues, load balancers and sidecars (the monitoring and keepalived
 containers), followed by any problems and firing alerts.
 
+The command also connects as a client and looks inside each node, to check that clients are served.
+With --watch, those checks and the counts of unacknowledged messages are refreshed every 30 seconds.
+
 Run "warren doctor" for an explanation of the problems.
 
 Queues are summarized by type. If there are more than ten, only the queues with a problem are listed,
@@ -50,7 +53,7 @@ The exit status is 1 if there is a failure. Warnings do not affect it.`,
 			}
 
 			stopNotice := printNoticeIfSlow(cmd.ErrOrStderr())
-			status, err := doctor.Observe(cmd.Context(), c)
+			status, err := doctor.Check(cmd.Context(), c)
 			stopNotice()
 			if err != nil {
 				return err
@@ -105,8 +108,9 @@ func watchStatus(
 	}
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
+	watcher := doctor.Watcher{Cluster: c}
 	for {
-		status, err := doctor.Observe(ctx, c)
+		status, err := watcher.Check(ctx)
 		if ctx.Err() != nil {
 			return nil // An interrupt is the normal way to stop watching.
 		}

@@ -146,8 +146,8 @@ func (t *statusTable) writeQueues(queues []plan.Queue, problems []doctor.Problem
 	var types []plan.QueueType
 	count := map[plan.QueueType]int{}
 	healthy := map[plan.QueueType]int{}
-	messages := map[plan.QueueType]int{}
-	uncounted := map[plan.QueueType]int{}
+	messages := map[plan.QueueType][]plan.Maybe[int]{}
+	unacknowledged := map[plan.QueueType][]plan.Maybe[int]{}
 	consumers := map[plan.QueueType]int{}
 	var listed []plan.Queue
 	for _, queue := range queues {
@@ -155,11 +155,8 @@ func (t *statusTable) writeQueues(queues []plan.Queue, problems []doctor.Problem
 			types = append(types, queue.Type)
 		}
 		count[queue.Type]++
-		if n, counted := queue.Messages.Get(); counted {
-			messages[queue.Type] += n
-		} else {
-			uncounted[queue.Type]++
-		}
+		messages[queue.Type] = append(messages[queue.Type], queue.Messages)
+		unacknowledged[queue.Type] = append(unacknowledged[queue.Type], queue.Unacknowledged)
 		if n, known := queue.Consumers.Get(); known && consumers[queue.Type] >= 0 {
 			consumers[queue.Type] += n
 		} else {
@@ -175,15 +172,10 @@ func (t *statusTable) writeQueues(queues []plan.Queue, problems []doctor.Problem
 
 	slices.Sort(types)
 	t.row()
-	t.row("QUEUES", "COUNT", "HEALTHY", "MESSAGES", "CONSUMERS")
+	t.row("QUEUES", "COUNT", "HEALTHY", "MESSAGES", "UNACKED", "CONSUMERS")
 	for _, queueType := range types {
-		total := fmt.Sprint(messages[queueType])
-		if uncounted[queueType] == count[queueType] {
-			total = "-"
-		} else if uncounted[queueType] > 0 {
-			total += " or more"
-		}
-		t.row(queueType, count[queueType], healthy[queueType], total, formatCount(consumers[queueType]))
+		t.row(queueType, count[queueType], healthy[queueType], formatTotal(messages[queueType]),
+			formatTotal(unacknowledged[queueType]), formatCount(consumers[queueType]))
 	}
 	t.writeQueueList(listed, all)
 }
@@ -203,7 +195,7 @@ func (t *statusTable) writeQueueList(queues []plan.Queue, all bool) {
 		queues = queues[:maxListedQueues]
 	}
 	t.row()
-	t.row("QUEUE", "TYPE", "STATE", "LEADER", "ONLINE", "MESSAGES", "CONSUMERS")
+	t.row("QUEUE", "TYPE", "STATE", "LEADER", "ONLINE", "MESSAGES", "UNACKED", "CONSUMERS")
 	for _, queue := range queues {
 		name := doctor.QueueName(queue.QueueID)
 		if !all {
@@ -211,7 +203,7 @@ func (t *statusTable) writeQueueList(queues []plan.Queue, all bool) {
 		}
 		t.row(name, queue.Type, orDash(queue.Status), orDash(queue.Leader.Host()),
 			fmt.Sprintf("%d of %d", len(queue.Online()), len(queue.Replicas)), formatCount(queue.Messages.Or(-1)),
-			formatCount(queue.Consumers.Or(-1)))
+			formatCount(queue.Unacknowledged.Or(-1)), formatCount(queue.Consumers.Or(-1)))
 	}
 	if more > 0 {
 		t.row(fmt.Sprintf("and %d more (use --queues to list all)", more))
@@ -226,6 +218,25 @@ func truncateName(name string) string {
 		return string(runes[:nameWidth-1]) + "…"
 	}
 	return name
+}
+
+// formatTotal formats the sum of counts, some of which may be unknown.
+func formatTotal(counts []plan.Maybe[int]) string {
+	total, unknown := 0, 0
+	for _, count := range counts {
+		n, known := count.Get()
+		total += n
+		if !known {
+			unknown++
+		}
+	}
+	switch unknown {
+	case 0:
+		return strconv.Itoa(total)
+	case len(counts):
+		return "-"
+	}
+	return strconv.Itoa(total) + " or more"
 }
 
 // formatCount formats n, or returns a dash if n is negative, which means unknown.

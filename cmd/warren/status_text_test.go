@@ -86,8 +86,8 @@ func TestUnknownMessageCountsAreNotShownAsZero(t *testing.T) {
 		runningQueue("log", plan.Stream, "rabbit@rabbit2"))
 	var out bytes.Buffer
 	require.NoError(t, printStatus(&out, status, false))
-	assert.Regexp(t, `(?m)^quorum +2 +\d +12 or more +3$`, out.String())
-	assert.Regexp(t, `(?m)^stream +1 +\d +- +0$`, out.String())
+	assert.Regexp(t, `(?m)^quorum +2 +\d +12 or more +- +3$`, out.String())
+	assert.Regexp(t, `(?m)^stream +1 +\d +- +- +0$`, out.String())
 }
 
 func TestStatusIsOneTable(t *testing.T) {
@@ -99,11 +99,11 @@ func TestStatusIsOneTable(t *testing.T) {
 rabbit1  disc  serving  4.3.6    3m32s   130.0 MiB of 614.0 MiB  68.0 GiB   4            1        1         UP
 rabbit2  disc  exited   -        -       -                       -          -            -        -         DOWN
 
-QUEUES  COUNT  HEALTHY  MESSAGES  CONSUMERS
-quorum  1      0        12        3
+QUEUES  COUNT  HEALTHY  MESSAGES  UNACKED  CONSUMERS
+quorum  1      0        12        -        3
 
-QUEUE     TYPE    STATE    LEADER   ONLINE  MESSAGES  CONSUMERS
-ha_queue  quorum  running  rabbit1  1 of 2  12        3
+QUEUE     TYPE    STATE    LEADER   ONLINE  MESSAGES  UNACKED  CONSUMERS
+ha_queue  quorum  running  rabbit1  1 of 2  12        -        3
 
 Sidecars: 1 of 2 running.
 FAILURE  rabbit2: container warren-test-rabbit2 is exited
@@ -187,8 +187,8 @@ func TestStatusOfManyQueuesIsReadable(t *testing.T) {
 	require.NoError(t, printStatus(&out, statusWithManyQueues(), false))
 	text := out.String()
 	assert.Less(t, strings.Count(text, "\n"), 60)
-	assert.Regexp(t, `(?m)^quorum +1000 +900 +1000 +0$`, text)
-	assert.Regexp(t, `(?m)^classic +10000 +10000 +- +0$`, text)
+	assert.Regexp(t, `(?m)^quorum +1000 +900 +1000 +- +0$`, text)
+	assert.Regexp(t, `(?m)^classic +10000 +10000 +- +- +0$`, text)
 	// Of the 100 queues that are missing a replica, 20 are listed in the table of queues. Only 5 problems of
 	// each kind are printed: 5 of those 100, and 5 of the 10,000 classic queues.
 	assert.Contains(t, text, "and 80 more (use --queues to list all)")
@@ -257,5 +257,10 @@ func TestAnUnknownConsumerCountMakesTheTotalUnknown(t *testing.T) {
 
 	var out bytes.Buffer
 	require.NoError(t, printStatus(&out, status, false))
-	assert.Regexp(t, `(?m)^quorum +2 +\d +12 or more +-$`, out.String())
+	assert.Regexp(t, `(?m)^quorum +2 +\d +12 or more +- +-$`, out.String())
+}
+
+func TestMergedStepsKeepTheLastResortLast(t *testing.T) {
+	assert.Equal(t, []string{"# try", "try a", "try b", "# else", "restart a", "restart b"}, mergeSteps(
+		[]string{"# try", "try a", "# else", "restart a"}, []string{"# try", "try b", "# else", "restart b"}))
 }

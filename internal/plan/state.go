@@ -239,6 +239,8 @@ type Queue struct {
 	// command observes the cluster.
 	Messages  Maybe[int] `json:"messages,omitzero"`
 	Consumers Maybe[int] `json:"consumers,omitzero"`
+	// Unacknowledged is how many of the messages are held by consumers. Only the doctor fills it in.
+	Unacknowledged Maybe[int] `json:"unacknowledged,omitzero"`
 	// RequestedReplicas is the number of replicas requested by a policy or an argument, or 0 if there is no
 	// such request.
 	RequestedReplicas int `json:"wanted"`

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 
@@ -169,6 +170,12 @@ type Condition struct {
 	ExitCode int
 	// Restarts is the number of times that the engine has restarted the container.
 	Restarts int
+	// Exited is when the container last exited. It is zero if it never has.
+	Exited time.Time
+	// OOMKilled is true if the container ran out of memory. The engine may clear it at the next start.
+	OOMKilled bool
+	// MemoryLimit is the container's memory limit in bytes, or 0 if it has none.
+	MemoryLimit int64
 }
 
 // Condition returns the state of a container and the result of its health check.
@@ -187,6 +194,13 @@ func (c *Cluster) Condition(ctx context.Context, containerName string) (Conditio
 	}
 	condition := Condition{
 		State: inspected.State.Status, ExitCode: inspected.State.ExitCode, Restarts: inspected.RestartCount,
+		OOMKilled: inspected.State.OOMKilled,
+	}
+	if exited, err := time.Parse(time.RFC3339Nano, inspected.State.FinishedAt); err == nil {
+		condition.Exited = exited
+	}
+	if inspected.HostConfig != nil {
+		condition.MemoryLimit = inspected.HostConfig.Memory
 	}
 	if health := inspected.State.Health; health != nil {
 		condition.Health = health.Status
@@ -195,6 +209,26 @@ func (c *Cluster) Condition(ctx context.Context, containerName string) (Conditio
 		}
 	}
 	return condition, nil
+}
+
+// RanOutOfMemory reports whether the kernel killed a process of a container for lack of memory during a
+// period in the past. An engine only remembers its most recent events.
+func (c *Cluster) RanOutOfMemory(ctx context.Context, name string, since, until time.Time) (bool, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	events := c.DockerOf(name).Events(ctx, client.EventsListOptions{
+		Since: unixTime(since), Until: unixTime(until.Add(time.Second)), // The event can follow the exit.
+		Filters: client.Filters{}.Add("container", name).Add("event", "oom"),
+	})
+	select {
+	case <-events.Messages:
+		return true, nil
+	case err := <-events.Err:
+		if errors.Is(err, io.EOF) {
+			return false, nil
+		}
+		return false, fmt.Errorf("reading the events of %s: %w", name, err)
+	}
 }
 
 // conditionTimeout limits the wait for an unresponsive engine. An engine normally responds immediately,

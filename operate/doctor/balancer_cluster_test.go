@@ -13,6 +13,7 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/test/livestack"
 	"warren/test/livetest"
 )
 
@@ -52,7 +53,7 @@ func waitForServerState(t *testing.T, c *cluster.Cluster, node, state, reason st
 
 // reviveAllReplicas takes a node out of maintenance mode, and repeats the command until all the node's
 // replicas are running. RabbitMQ does not restart a replica while the metadata store still names the node as
-// the queue's leader, which it can do shortly after a drain (see docs/troubleshooting.md).
+// the queue's leader, which it can do shortly after a drain.
 func reviveAllReplicas(t *testing.T, c *cluster.Cluster, container string) {
 	t.Helper()
 	const listStopped = `[Name || {Name, _} <- ra_directory:list_registered(quorum_queues),
@@ -85,9 +86,8 @@ done`
 // detects each of them.
 //
 //cluster:long
-//cluster:shared
 func TestTheLoadBalancerFollowsReadiness(t *testing.T) {
-	c := livetest.Open(t)
+	c := livetest.Connect(t, livestack.New(t, map[string]any{"warren:autoRepair": false}).MustUp())
 	ctx := t.Context()
 	node := c.Nodes()[2]
 	run := func(command ...string) {

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"slices"
 	"strings"
 
 	"warren/internal/plan"
@@ -148,4 +149,61 @@ func (e *Examination) peerOf(nodeName string) NodeStatus {
 		}
 	}
 	return peer
+}
+
+// These Erlang expressions restart the stopped Raft replicas of a node from their files. They never create
+// or delete a replica.
+const (
+	restartQueueReplicas = "[{N, ra:restart_server(quorum_queues, {N, node()})} || " +
+		"Q <- rabbit_amqqueue:list_local_quorum_queues(), {N, _} <- [amqqueue:get_pid(Q)], " +
+		"whereis(N) =:= undefined]."
+	restartCoordination = "[{N, ra:restart_server(coordination, {N, node()})} || " +
+		"{N, _} <- ra_directory:list_registered(coordination), whereis(N) =:= undefined]."
+)
+
+// evalCommand returns a command line that evaluates an Erlang expression on a node. The expression must not
+// contain any name that a client has chosen.
+func evalCommand(node NodeStatus, expression string) string {
+	return dockerExec(node, "rabbitmqctl", "eval", expression)
+}
+
+// restartAsLastResort returns the steps to restart a node that may still be serving some clients.
+func restartAsLastResort(n NodeStatus) []string {
+	return []string{
+		"# If the problem persists, restart one node at a time. Its classic queues lose their transient",
+		"# messages, and any messages over their length limit:",
+		shellCommand("docker", "restart", n.Container),
+	}
+}
+
+// stoppedReplicaNodes returns the nodes that accept clients although their replica of a queue is offline.
+func (s *Status) stoppedReplicaNodes(q *plan.Queue) []NodeStatus {
+	return slices.DeleteFunc(slices.Clone(s.Nodes), func(n NodeStatus) bool {
+		return !n.AMQP || !n.Responds() || n.Drained || !slices.Contains(q.Offline(), plan.NodeName(n.NodeName))
+	})
+}
+
+// restartReplicasCommands returns the steps that bring back a queue's replicas, the least disruptive first.
+func (e *Examination) restartReplicasCommands(q *plan.Queue) []string {
+	nodes := e.Status.stoppedReplicaNodes(q)
+	if len(nodes) == 0 {
+		return []string{
+			"# Start the nodes that host its replicas. If they are already running, inspect the replicas:",
+			e.replicaStatusCommand(q),
+		}
+	}
+	fix := []string{"# Restart the stopped replicas. This deletes nothing:"}
+	switch {
+	case q.Type == plan.Quorum:
+		for _, n := range nodes {
+			fix = append(fix, evalCommand(n, restartQueueReplicas))
+		}
+	case e.Status.Series == "3.10": // This series has no command that restarts a stream.
+		fix = restartAsLastResort(nodes[0])
+	default:
+		fix = append(fix, queueCommand(nodes[0], q.QueueID, "rabbitmq-streams", "restart_stream", nil))
+	}
+	return append(fix, e.replicaStatusCommand(q),
+		"# If a replica stops again, the log shows why. A deployment rebuilds it from a healthy majority:",
+		dockerLogs(nodes[0].Container), e.upCommand())
 }

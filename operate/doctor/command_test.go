@@ -69,7 +69,7 @@ var hostileNames = []string{
 func commandsForQueue(vhost, name string) []string {
 	e := healthyExamination()
 	nodes := e.Status.Queues[0].Members
-	halfDeleted := queue{VHost: vhost, Name: name, Type: cluster.Quorum, GroupSize: 3, Members: nodes}
+	stopped := queue{VHost: vhost, Name: name, Type: cluster.Quorum, GroupSize: 3, Members: nodes}
 	underReplicated := queue{VHost: vhost + "2", Name: name, Type: cluster.Quorum, GroupSize: 3,
 		Leader:  nodes[0],
 		Members: nodes[:2], Online: nodes[:1]}
@@ -78,7 +78,7 @@ func commandsForQueue(vhost, name string) []string {
 	stream.VHost = vhost + "3"
 	classic := queue{VHost: vhost + "4", Name: name, Type: cluster.Classic, State: "running", Durable: true,
 		Members: nodes[:1]}
-	e.Status.Queues = []queue{halfDeleted, underReplicated, stream, classic}
+	e.Status.Queues = []queue{stopped, underReplicated, stream, classic}
 	var commands []string
 	for _, d := range e.diagnose() {
 		for _, line := range d.Fix {
@@ -102,8 +102,8 @@ func checkCommands(
 		}
 	}
 	calls, err := run(lines)
-	// The four queues of commandsForQueue produce ten commands in total.
-	if err != nil || len(calls) != len(lines) || len(lines) != 10 {
+	// The four queues of commandsForQueue produce twelve commands in total.
+	if err != nil || len(calls) != len(lines) || len(lines) != 12 {
 		t.Fatalf("got %d calls from %d lines: %v: %q", len(calls), len(lines), err, lines)
 	}
 	for i, arguments := range calls {

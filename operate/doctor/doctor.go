@@ -14,7 +14,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"warren/internal/observe"
 	"warren/operate/cluster"
 )
 
@@ -111,8 +110,8 @@ type Examination struct {
 // implements it. It is passed in because this package cannot import fault.
 type FindLeftovers func(context.Context, *cluster.Cluster) ([]string, error)
 
-// Examine collects the observations for [Diagnose]. It omits anything that cannot be observed because of a
-// problem in the cluster.
+// Examine collects the observations for [Diagnose]. Anything that cannot be observed because of a problem in
+// the cluster becomes a finding.
 func Examine(ctx context.Context, c *cluster.Cluster, findLeftovers FindLeftovers) (Examination, error) {
 	e, err := examine(ctx, c, findLeftovers)
 	if err != nil {
@@ -125,28 +124,34 @@ func examine(ctx context.Context, c *cluster.Cluster, findLeftovers FindLeftover
 	e := Examination{Stack: c.Stack(), Network: c.Outputs().Network, EngineOptions: c.EngineOptions()}
 	var group errgroup.Group
 	group.Go(func() (err error) {
-		e.Status, err = observeStatus(ctx, c, observe.Full, true) // true: also count the publishing channels
+		e.Status, err = Check(ctx, c)
 		return err
 	})
-	group.Go(func() (err error) {
-		e.Leftovers, err = findLeftovers(ctx, c)
-		return err
+	var leftoversErr error
+	group.Go(func() error {
+		ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+		defer cancel()
+		e.Leftovers, leftoversErr = findLeftovers(ctx, c)
+		return nil
 	})
 	if err := group.Wait(); err != nil {
 		return e, err
 	}
-	// Measuring how connections are spread is only meaningful if more than one node accepts clients.
+	checked := &e.Status.service
+	if leftoversErr != nil {
+		checked.unchecked = append(checked.unchecked, "look for leftover faults: "+leftoversErr.Error())
+	}
+	// Measuring how connections are spread is only meaningful if more than one node serves clients.
 	serving := e.Status.nodeNames(func(n NodeStatus) bool { return n.AMQP })
-	if len(serving) > 1 && e.Status.LoadBalancer.Error == "" {
+	if len(serving) > 1 && e.Status.LoadBalancer.Error == "" && len(checked.failures) == 0 {
 		spread, err := MeasureSpread(ctx, c)
 		if ctx.Err() != nil {
 			return e, context.Cause(ctx)
 		}
-		// An error here comes from a problem with the load balancer or the cluster, which the status already
-		// shows.
-		if err == nil {
-			e.Status.Spread = spread
+		if err != nil {
+			checked.unchecked = append(checked.unchecked, "finish "+err.Error())
 		}
+		e.Status.Spread = spread
 	}
 	return e, nil
 }

@@ -92,7 +92,7 @@ type diagnosisTest struct {
 
 // diagnosisTests returns at least one test case for every diagnosis.
 func diagnosisTests() []diagnosisTest {
-	return []diagnosisTest{
+	return append(serviceDiagnosisTests(), []diagnosisTest{
 		{"node-missing", "rabbit2", "warren up --stack test", func(e *examinationFixture) {
 			takeDownRabbit2(e, cluster.StateMissing, false)
 		}},
@@ -208,11 +208,6 @@ func diagnosisTests() []diagnosisTest {
 		{"queues-unknown", "no node answers", "Fix the node problems first", func(e *examinationFixture) {
 			e.Status.QueuesError = "no node answers"
 		}},
-		{"queue-half-deleted", "ha_queue: is half deleted", "rabbitmqctl delete_queue --vhost / -- ha_queue",
-			func(e *examinationFixture) {
-				e.Status.Queues[0].Leader = ""
-				e.Status.Queues[0].Online = nil
-			}},
 		{"delay-queue-expires", "ha_queue: is a quorum queue that can expire", "default_queue_type",
 			func(e *examinationFixture) {
 				e.Status.Queues[0].Policy = map[string]any{"expires": 13000, "message-ttl": 3000}
@@ -273,7 +268,7 @@ func diagnosisTests() []diagnosisTest {
 		}},
 		{"queue-without-leader", "ha_queue", "rabbitmq-queues quorum_status --vhost / -- ha_queue",
 			func(e *examinationFixture) { e.Status.Queues[0].Leader = "" }},
-		{"replica-offline", "rabbit3", "docker restart warren-test-rabbit3", func(e *examinationFixture) {
+		{"replica-offline", "on rabbit3 receive nothing", "ra:restart_server", func(e *examinationFixture) {
 			e.Status.Queues[0].Online = e.Status.Queues[0].Online[:2]
 		}},
 		{"too-few-replicas", "has 1 of 3 replicas", "add_member --vhost / -- ha_queue rabbit@rabbit3",
@@ -327,7 +322,7 @@ func diagnosisTests() []diagnosisTest {
 			func(e *examinationFixture) {
 				e.Leftovers = []string{"rabbit2: packet filters in the chain WARREN-FAULT"}
 			}},
-	}
+	}...)
 }
 
 func TestDiagnoses(t *testing.T) {

@@ -26,7 +26,7 @@ const execTimeout = 5 * time.Second
 
 // Observe returns the status of every node, queue and load balancer. A node that does not respond is
 // recorded in the status and is not an error. Observe fails only if a Docker engine returns an error or ctx
-// is done.
+// is done. It is cheap enough for polling, but only [Check] finds out whether clients are served.
 func Observe(ctx context.Context, c *cluster.Cluster) (Status, error) {
 	return observeStatus(ctx, c, observe.Quick, true)
 }
@@ -102,6 +102,12 @@ func observeStatus(
 
 	status.setState(contents.state, contents.queuesErr)
 	status.Publishers = contents.publishers
+	status.unobserved = contents.unobserved()
+	for _, b := range status.LoadBalancers {
+		if b.Error == "" && b.Connections.Limit == 0 {
+			status.unobserved = append(status.unobserved, "count the connections of "+b.Container)
+		}
+	}
 	for i, n := range status.Nodes {
 		status.Nodes[i].Connections = contents.connections[n.NodeName]
 	}
@@ -119,6 +125,22 @@ type clusterContents struct {
 	// connections maps the Erlang name of each node to its number of AMQP connections.
 	connections map[string]int
 	publishers  Publishers
+	// connectionsErr and publishersErr are set if the corresponding counts are unknown.
+	connectionsErr, publishersErr error
+}
+
+// unobserved describes the counts that are unknown.
+func (c *clusterContents) unobserved() (reasons []string) {
+	if c.connectionsErr != nil {
+		reasons = append(reasons, "count the connections: "+c.connectionsErr.Error())
+	}
+	if c.publishersErr != nil {
+		reasons = append(reasons, "check whether publishers receive confirms: "+c.publishersErr.Error())
+	}
+	if slices.ContainsFunc(c.state.Queues, func(q plan.Queue) bool { return q.Consumers.Or(-1) < 0 }) {
+		reasons = append(reasons, "count the consumers")
+	}
+	return reasons
 }
 
 // readContents queries the responding nodes for the cluster's queues and clients.
@@ -128,10 +150,9 @@ func readContents(
 ) *clusterContents {
 	var contents clusterContents
 	var wg sync.WaitGroup
-	// If the connections cannot be listed, they are counted as zero.
-	wg.Go(func() { contents.connections, _ = countConnections(ctx, c, responding, "") })
+	wg.Go(func() { contents.connections, contents.connectionsErr = countConnections(ctx, c, responding, "") })
 	if withPublishers && len(responding) > 0 {
-		wg.Go(func() { contents.publishers = observePublishers(ctx, c, responding[0]) })
+		wg.Go(func() { contents.publishers, contents.publishersErr = observePublishers(ctx, c, responding[0]) })
 	}
 	contents.state, contents.queuesErr = observe.FromOutside(ctx, c.RabbitMQ(), probes, detail)
 	wg.Wait()
@@ -185,6 +206,7 @@ func queryNode(
 type nodeContainer struct {
 	cluster.Condition
 	volumeMissing bool
+	crash         Crash
 	// probe and cookieDigest are the results of runProbe. They are only set for a running container.
 	probe        observe.Probe
 	cookieDigest string
@@ -200,7 +222,7 @@ func observeContainer(
 	if err != nil {
 		return nodeContainer{}, err
 	}
-	container := nodeContainer{Condition: condition}
+	container := nodeContainer{Condition: condition, crash: observeCrash(ctx, c, node.Container, condition)}
 	if condition.State == cluster.StateMissing {
 		hasVolume, err := c.DockerOn(node.Host).HasVolume(ctx, node.Container+topology.VolumeSuffix)
 		container.volumeMissing = !hasVolume
@@ -235,6 +257,9 @@ func (c nodeContainer) addTo(status *NodeStatus, probe *observe.Probe) {
 
 	status.State = string(c.State)
 	status.DataMissing = c.ExitCode == topology.ExitDataMissing
+	status.Crash = c.crash
+	status.ContainerMemory = c.MemoryLimit
+	status.Agent = probe.Agent
 	status.VolumeMissing = c.volumeMissing
 	status.CookieDigest = c.cookieDigest
 	status.probeFailed = c.probeFailed
@@ -392,18 +417,20 @@ type rate struct {
 	Average float64 `json:"avg_rate"`
 }
 
-// observePublishers counts the publishing channels. It returns zero counts if the statistics are
+// observePublishers counts the publishing channels. It fails if the statistics are
 // unavailable, for example while a node is frozen.
-func observePublishers(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) Publishers {
+func observePublishers(
+	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
+) (Publishers, error) {
 	var channels []channel
 	const path = "channels?msg_rates_age=10&msg_rates_incr=5&" +
 		"columns=confirm,messages_unconfirmed,idle_since,reductions_details.rate,message_stats.publish," +
 		"message_stats.confirm,message_stats.publish_details.rate,message_stats.confirm_details.rate," +
 		"message_stats.confirm_details.avg_rate"
 	if err := c.Get(ctx, node, path, &channels); err != nil {
-		return Publishers{}
+		return Publishers{}, err
 	}
-	return countPublishers(channels)
+	return countPublishers(channels), nil
 }
 
 // countPublishers counts the channels that are receiving confirms or waiting for them. A channel that

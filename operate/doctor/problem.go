@@ -126,6 +126,7 @@ func (s *Status) clusterProblems() (problems []Problem) {
 	for _, n := range s.Nodes {
 		problems = applyRules(problems, s, nodeRules, n, Problem{Subject: n.Name})
 	}
+	problems = append(problems, s.serviceProblems()...)
 	for _, member := range s.members() {
 		problems = applyRules(problems, s, memberRules, member, Problem{Subject: member})
 	}
@@ -138,7 +139,7 @@ func (s *Status) clusterProblems() (problems []Problem) {
 		if q.Replicated() {
 			rules = replicaRules
 		}
-		problems = applyRules(problems, s, rules, q, Problem{Subject: QueueName(q.QueueID), Queue: q.QueueID})
+		problems = applyRules(problems, s, rules, q, problemOfQueue(q.QueueID))
 	}
 	problems = applyRules(problems, s, clusterRules, struct{}{}, Problem{})
 	for _, n := range s.Nodes {

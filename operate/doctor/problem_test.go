@@ -227,7 +227,7 @@ func problemTests() []problemTest {
 			s.Queues = append(s.Queues, streamOn(s.Nodes))
 			s.Queues[1].Online = s.Queues[1].Online[:2]
 		}},
-		{"queue-half-deleted", queueName, Failure, "its nodes (rabbit1, rabbit2, rabbit3) are running",
+		{"queue-stopped", queueName, Failure, "its nodes (rabbit1, rabbit2, rabbit3) are running",
 			func(s *statusFixture) {
 				s.Queues[0].Leader = ""
 				s.Queues[0].Online = nil
@@ -350,7 +350,9 @@ func allKinds() []Kind {
 	return slices.Concat(kindsOf(nodeRules, uniformityRules, nodeWarnings), kindsOf(memberRules),
 		kindsOf(classicRules, replicaRules), kindsOf(majorityRules, clusterRules), kindsOf(balancerRules),
 		kindsOf(serverRules), kindsOf(spreadRules), kindsOf(certificateRules), kindsOf(sidecarRules),
-		kindsOf(featureRules))
+		kindsOf(featureRules), kindsOf(agentRules), kindsOf(clientRules), kindsOf(processRules),
+		kindsOf(groupRules), kindsOf(inspectionRules), kindsOf(loadRules), kindsOf(consumerRules),
+		kindsOf(limitRules), kindsOf(trafficRules), kindsOf(logRules), kindsOf(uncheckedRules))
 }
 
 func TestQueuesInJSON(t *testing.T) {
@@ -366,9 +368,11 @@ func TestQueuesInJSON(t *testing.T) {
 	assert.JSONEq(t, `[
 		{"vhost":"/","name":"ha_queue","type":"quorum","durable":false,"state":"running","leader":"rabbit@rabbit1",
 		 "members":["rabbit@rabbit1","rabbit@rabbit2","rabbit@rabbit3"],"online":["rabbit@rabbit1","rabbit@rabbit2"],
-		 "nonVoters":["rabbit@rabbit2"],"behind":{"rabbit@rabbit2":7},"groupSize":3,"messages":-1,"consumers":-1},
+		 "nonVoters":["rabbit@rabbit2"],"behind":{"rabbit@rabbit2":7},"groupSize":3,"messages":-1,"consumers":-1,
+		 "unacknowledged":-1},
 		{"vhost":"/","name":"legacy","type":"classic","durable":false,"state":"down","leader":"rabbit@rabbit3",
-		 "members":["rabbit@rabbit3"],"online":null,"groupSize":1,"messages":-1,"consumers":-1}]`, string(text))
+		 "members":["rabbit@rabbit3"],"online":null,"groupSize":1,"messages":-1,"consumers":-1,
+		 "unacknowledged":-1}]`, string(text))
 }
 
 func TestQueueIsNamedWithItsVHostUnlessThatIsTheDefault(t *testing.T) {
@@ -439,7 +443,7 @@ func TestQueueWhoseNodeIsDownIsNotHalfDeleted(t *testing.T) {
 	status.Queues[0].Leader = ""
 	status.Queues[0].Online = nil
 	for _, problem := range status.Problems() {
-		assert.NotEqual(t, Kind("queue-half-deleted"), problem.Kind, problem)
+		assert.NotEqual(t, Kind("queue-stopped"), problem.Kind, problem)
 	}
 }
 

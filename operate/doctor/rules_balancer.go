@@ -36,8 +36,8 @@ var balancerRules = []rule[LoadBalancerStatus]{
 	{
 		// The load balancer is running low on connections: their number is near its limit.
 		kind: "connections-low", isWarning: true,
-		check: func(_ *Status, b LoadBalancerStatus) string {
-			return b.Connections.warnIfNearLimit("connections")
+		check: func(s *Status, b LoadBalancerStatus) string {
+			return b.Connections.warnIfNearLimit("connections", s.topUsers(anyConnection))
 		},
 		explain: explainConnectionsLow[LoadBalancerStatus],
 	},
@@ -105,7 +105,7 @@ var serverRules = []rule[server]{
 	},
 	{
 		kind:   "server-down",
-		causes: []Kind{LeftByFault},
+		causes: []Kind{LeftByFault, "node-impaired", "node-drained"},
 		check: func(s *Status, entry server) string {
 			// The load balancer is right to exclude a node that has no queues or is in a minority. Other rules
 			// report those problems.

@@ -9,6 +9,13 @@ import (
 // nodeWarnings detect nodes that are overloaded or about to run out of a resource.
 var nodeWarnings = []rule[NodeStatus]{
 	{
+		kind: "node-crashed", isWarning: true,
+		check: func(s *Status, n NodeStatus) string {
+			return reportIf(n.crashes() && n.AMQP, "%s%s", n.describeCrash(), s.topMemory(n))
+		},
+		explain: explainCrash,
+	},
+	{
 		// A node may lead 20% more queues than its even share, plus one queue. The share is computed from the
 		// nodes that are in service, so it is larger while other nodes are down or drained.
 		kind: "leaders-not-spread", isWarning: true,
@@ -37,10 +44,10 @@ var nodeWarnings = []rule[NodeStatus]{
 		// Despite its name, MemoryLimit is RabbitMQ's high watermark and not the container's memory limit. The
 		// watermark is a fraction of the container's limit, so the node reaches the watermark first.
 		kind: "memory-low", isWarning: true,
-		check: func(_ *Status, n NodeStatus) string {
+		check: func(s *Status, n NodeStatus) string {
 			return reportIf(!n.MemoryAlarm && Usage{n.MemoryUsed, n.MemoryLimit}.nearLimit(),
-				"uses %s of memory, and will block publishers at %s", FormatBytes(n.MemoryUsed),
-				FormatBytes(n.MemoryLimit))
+				"uses %s of memory, and will block publishers at %s%s", FormatBytes(n.MemoryUsed),
+				FormatBytes(n.MemoryLimit), s.topMemory(n))
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			explanation := "When a node reaches its memory high watermark, it blocks publishers in the whole " +
@@ -55,10 +62,10 @@ var nodeWarnings = []rule[NodeStatus]{
 	},
 	{
 		kind: "disk-low", isWarning: true,
-		check: func(_ *Status, n NodeStatus) string {
-			return reportIf(!n.DiskAlarm && n.DiskFree > 0 && n.DiskFree < 2*n.DiskFreeLimit,
-				"has %s of free disk space, and will block publishers at %s",
-				FormatBytes(n.DiskFree), FormatBytes(n.DiskFreeLimit))
+		check: func(s *Status, n NodeStatus) string {
+			return reportIf(!n.DiskAlarm && n.shortOfDisk(),
+				"has %s of free disk space, and will block publishers at %s%s",
+				FormatBytes(n.DiskFree), FormatBytes(n.DiskFreeLimit), s.topDisk(n))
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "When free disk space falls below the limit, the node blocks publishers in the whole " +
@@ -72,14 +79,14 @@ var nodeWarnings = []rule[NodeStatus]{
 	},
 	{
 		kind: "descriptors-low", isWarning: true,
-		check: func(_ *Status, n NodeStatus) string {
-			return n.Descriptors.warnIfNearLimit("open files")
+		check: func(s *Status, n NodeStatus) string {
+			return n.Descriptors.warnIfNearLimit("open files", s.topUsersOn(n))
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			explanation := "A node that runs out of file descriptors stops accepting connections, and its queues fail."
 			return explanation, []string{
 				dockerExec(n, "rabbitmq-diagnostics", "status"),
-				"# Close connections or delete queues. Or raise warren:connectionMax, which raises this limit, and " +
+				"# Close unused connections. Or raise warren:connectionMax, which raises this limit, and " +
 					"deploy:",
 				e.upCommand(),
 			}
@@ -87,8 +94,8 @@ var nodeWarnings = []rule[NodeStatus]{
 	},
 	{
 		kind: "processes-low", isWarning: true,
-		check: func(_ *Status, n NodeStatus) string {
-			return n.Processes.warnIfNearLimit("Erlang processes")
+		check: func(s *Status, n NodeStatus) string {
+			return n.Processes.warnIfNearLimit("Erlang processes", s.topUsersOn(n))
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "A node that runs out of Erlang processes crashes. Every connection, channel and queue " +
@@ -101,7 +108,8 @@ var nodeWarnings = []rule[NodeStatus]{
 	{
 		kind: "connections-low", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
-			return Usage{int64(n.Connections), int64(s.ConnectionMax)}.warnIfNearLimit("connections")
+			usage := Usage{int64(n.Connections), int64(s.ConnectionMax)}
+			return usage.warnIfNearLimit("connections", s.topUsersOn(n))
 		},
 		explain: explainConnectionsLow[NodeStatus],
 	},
@@ -110,8 +118,9 @@ var nodeWarnings = []rule[NodeStatus]{
 // clusterRules apply to the cluster as a whole.
 var clusterRules = []rule[struct{}]{
 	{
-		kind:   "queues-unknown",
-		causes: append([]Kind{"management-refuses", "certificate-refused"}, nodeUnavailableKinds...),
+		kind: "queues-unknown",
+		causes: append([]Kind{"management-refuses", "certificate-refused", "process-hung"},
+			nodeUnavailableKinds...),
 		check: func(s *Status, _ struct{}) string {
 			return reportIf(s.QueuesError != "", "the queues cannot be listed: %s", s.QueuesError)
 		},
@@ -148,8 +157,9 @@ var clusterRules = []rule[struct{}]{
 		},
 	},
 	{
-		kind:   "nothing-confirmed",
-		causes: []Kind{"queue-without-leader", "elections-repeat", "memory-alarm", "disk-alarm"},
+		kind: "nothing-confirmed",
+		causes: []Kind{"queue-without-leader", "elections-repeat", "memory-alarm", "disk-alarm", "queue-full",
+			"queue-stopped", "process-hung", "raft-stalled"},
 		check: func(s *Status, _ struct{}) string {
 			p := s.Publishers
 			// Unconfirmed counts channels, not messages. Report the problem if at least half of the publishing
@@ -175,7 +185,8 @@ var clusterRules = []rule[struct{}]{
 				u.Used += int64(n.Connections)
 			}
 			return reportIf(u.nearLimit(),
-				"the cluster has %d connections, but can accept only %d while one node is down", u.Used, u.Limit)
+				"the cluster has %d connections, but can accept only %d while one node is down%s", u.Used, u.Limit,
+				s.topUsers(anyConnection))
 		},
 		explain: explainConnectionsLow[struct{}],
 	},
@@ -204,7 +215,7 @@ type Usage struct {
 func (u Usage) nearLimit() bool { return u.Limit > 0 && 5*u.Used >= 4*u.Limit }
 
 // warnIfNearLimit describes the usage of the named resource if it is near its limit, and returns ""
-// otherwise.
-func (u Usage) warnIfNearLimit(resource string) string {
-	return reportIf(u.nearLimit(), "uses %d of at most %d %s", u.Used, u.Limit, resource)
+// otherwise. byWhom is appended to the description.
+func (u Usage) warnIfNearLimit(resource, byWhom string) string {
+	return reportIf(u.nearLimit(), "uses %d of at most %d %s%s", u.Used, u.Limit, resource, byWhom)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"warren/internal/peer"
 	"warren/internal/plan"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -15,6 +16,7 @@ import (
 var nodeUnavailableKinds = []Kind{
 	"node-missing", "disk-missing", "node-down", "node-paused", "node-not-up", "app-stopped", NodeWithoutQueues,
 	"node-drained", "cookie-mismatch", "partition", membershipDiffers,
+	"crash-loop", "vm-frozen", "boot-stalled",
 }
 
 // majorityRules run before all other rules, because nothing else can be repaired without a majority.
@@ -121,6 +123,14 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
+		kind: "crash-loop", skipsRemainingRules: true,
+		check: func(_ *Status, n NodeStatus) string {
+			return reportIf(n.crashes() && !n.AMQP && !n.Drained, "%s%s", n.describeCrash(),
+				n.repairNote(peer.BootStalled, plan.QueueID{}))
+		},
+		explain: explainCrash,
+	},
+	{
 		kind: "node-down", skipsRemainingRules: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.State != stateRunning, "container %s is %s", n.Container, n.State)
@@ -142,10 +152,21 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
+		kind: "vm-frozen", skipsRemainingRules: true,
+		check:   reportedByAgent(peer.VMFrozen, "its Erlang VM is frozen"),
+		explain: explainStuckNode,
+	},
+	{
+		kind: "boot-stalled", skipsRemainingRules: true,
+		check:   reportedByAgent(peer.BootStalled, "its boot makes no progress"),
+		explain: explainStuckNode,
+	},
+	{
 		// This rule must precede management-refuses, because a node in this state also rejects every login.
 		kind: NodeWithoutQueues, skipsRemainingRules: true,
 		check: func(_ *Status, n NodeStatus) string {
-			return reportIf(n.WithoutQueues, "is running without its queues")
+			note := n.repairNote(peer.RaftSystemStopped, plan.QueueID{})
+			return reportIf(n.WithoutQueues || note != "", "is running without its queues%s", note)
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "The node's queue replicas have stopped, usually because its disk was full or had " +
@@ -201,7 +222,8 @@ var nodeRules = []rule[NodeStatus]{
 		kind: "node-not-up", skipsRemainingRules: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.unresponsive() && !n.VMListening,
-				"the container is running, but the Erlang VM does not accept connections: it is starting or cannot start")
+				"the container is running, but the Erlang VM does not accept connections: it is starting or "+
+					"cannot start%s", n.waitNote())
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "RabbitMQ has not started in this container yet. If it takes longer than two minutes, " +
@@ -214,7 +236,8 @@ var nodeRules = []rule[NodeStatus]{
 		kind: "app-stopped", skipsRemainingRules: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.unresponsive() && !n.AMQP && !n.Drained,
-				"the Erlang VM is running, but RabbitMQ is not: it is starting, stopped or waiting for its peers")
+				"the Erlang VM is running, but RabbitMQ is not: it is starting, stopped or waiting for its peers%s",
+				n.waitNote())
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "The Erlang VM is running, but RabbitMQ is not. It is still starting, is waiting for " +
@@ -222,6 +245,9 @@ var nodeRules = []rule[NodeStatus]{
 				"nodes, or was stopped with `rabbitmqctl stop_app`."
 			return explanation, []string{
 				dockerLogs(n.Container),
+				"# If someone has stopped RabbitMQ or suspended its listeners:",
+				dockerExec(n, "rabbitmqctl", "start_app"),
+				dockerExec(n, "rabbitmqctl", "resume_listeners"),
 				"# If RabbitMQ does not start by itself:",
 				shellCommand("docker", "restart", n.Container),
 			}
@@ -237,10 +263,10 @@ var nodeRules = []rule[NodeStatus]{
 			explanation := "The node accepts AMQP clients, but its management API does not respond in time. The " +
 				"node is " +
 				"either overloaded or still waiting for a peer that is down."
-			return explanation, []string{
+			return explanation, append([]string{
 				"# Check again in a minute. If the problem persists:",
 				dockerExec(n, "rabbitmq-diagnostics", "check_running"),
-			}
+			}, restartAsLastResort(n)...)
 		},
 	},
 	{
@@ -254,6 +280,7 @@ var nodeRules = []rule[NodeStatus]{
 				"not published."
 			return explanation, []string{
 				dockerExec(n, "rabbitmq-diagnostics", "listeners"),
+				dockerExec(n, "rabbitmqctl", "resume_listeners"),
 				shellCommand("docker", "port", n.Container),
 			}
 		},
@@ -261,13 +288,30 @@ var nodeRules = []rule[NodeStatus]{
 	{
 		kind: "node-drained",
 		check: func(_ *Status, n NodeStatus) string {
-			return reportIf(n.Drained, "is in maintenance mode")
+			note := n.repairNote(peer.StaleMaintenanceFlag, plan.QueueID{})
+			return reportIf(n.Drained || note != "", "is in maintenance mode%s", note)
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "A node in maintenance mode accepts no clients and leads no queues. Either it was " +
 				"drained by " +
 				"hand, or a restart was interrupted."
 			return explanation, []string{dockerExec(n, "rabbitmq-upgrade", "revive")}
+		},
+	},
+	{
+		kind: "node-impaired",
+		causes: []Kind{"client-not-served", "vhost-stopped", "coordination-stopped", "replica-offline",
+			"queue-stopped", "queue-half-deleted"},
+		check: func(_ *Status, n NodeStatus) string {
+			i := n.agentReport().Impairment
+			return reportIf(i != peer.Impairment{}, "cannot serve all clients%s%s%s",
+				reportIf(i.Limit != "", "; it has reached %s", i.Limit),
+				reportIf(i.StoppedVHosts > 0, "; stopped virtual hosts: %d", i.StoppedVHosts),
+				reportIf(i.StoppedReplicas > 0, "; stopped replicas: %d", i.StoppedReplicas))
+		},
+		explain: func(e *Examination, n NodeStatus) (string, []string) {
+			return "The load balancer sends new clients to other nodes, as long as those are less impaired.",
+				[]string{dockerLogs(n.Container), "# Raise any limit that was reached. Then deploy:", e.upCommand()}
 		},
 	},
 	{
@@ -289,37 +333,30 @@ var nodeRules = []rule[NodeStatus]{
 	},
 	{
 		kind: "memory-alarm",
-		check: func(_ *Status, n NodeStatus) string {
+		check: func(s *Status, n NodeStatus) string {
 			return reportIf(n.MemoryAlarm,
-				"uses %s of memory and the limit is %s, so publishers are blocked in the whole cluster",
-				FormatBytes(n.MemoryUsed), FormatBytes(n.MemoryLimit))
+				"uses %s of memory and the limit is %s, so publishers are blocked in the whole cluster%s",
+				FormatBytes(n.MemoryUsed), FormatBytes(n.MemoryLimit), s.topMemory(n))
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
-			return monitoring.RunbookMemoryAlarm,
-				[]string{
-					dockerExec(n, "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
-					"# Consume the queued messages, or raise the high watermark and deploy:",
-					shellCommand("pulumi", "config", "set", "warren:memoryHighWatermark", "0.7", "--stack", e.Stack),
-					e.upCommand(),
-				}
+			return monitoring.RunbookMemoryAlarm, append(memoryRelief(n),
+				dockerExec(n, "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
+				"# Consume the queued messages, or raise warren:memoryLimit and deploy:", e.upCommand())
 		},
 	},
 	{
 		kind: "disk-alarm",
-		check: func(_ *Status, n NodeStatus) string {
+		check: func(s *Status, n NodeStatus) string {
 			return reportIf(n.DiskAlarm,
-				"has %s of free disk space and the minimum is %s, so publishers are blocked in the whole cluster",
-				FormatBytes(n.DiskFree), FormatBytes(n.DiskFreeLimit))
+				"has %s of free disk space and the minimum is %s, so publishers are blocked in the whole cluster%s",
+				FormatBytes(n.DiskFree), FormatBytes(n.DiskFreeLimit), s.topDisk(n))
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return monitoring.RunbookDiskAlarm,
-				[]string{
-					dockerExec(n, "df", "-h", topology.DataPath),
-					"# Free up space on the node's host. Do not use `docker system prune` or `docker volume prune`:",
-					"# they can delete a stopped node together with its messages.",
-					"# If publishers cannot wait, lower the limit. The change lasts until the node restarts:",
-					dockerExec(n, "rabbitmqctl", "set_disk_free_limit", "1GB"),
-				}
+			return monitoring.RunbookDiskAlarm, append(diskRelief(n),
+				dockerExec(n, "df", "-h", topology.DataPath),
+				"# Free up space on the node's host. Do not use `docker system prune` or `docker volume prune`:",
+				"# they can delete a stopped node together with its messages.",
+				"# A queue frees space when it is consumed. A stream only does so through its retention policy.")
 		},
 	},
 	{

@@ -13,8 +13,13 @@ import (
 var classicRules = []rule[*plan.Queue]{
 	{
 		kind: "queue-down", skipsRemainingRules: true,
-		causes: nodeUnavailableKinds,
-		check: func(_ *Status, q *plan.Queue) string {
+		causes: append([]Kind{"vhost-stopped"}, nodeUnavailableKinds...),
+		check: func(s *Status, q *plan.Queue) string {
+			for node, inside := range s.service.inspections {
+				if slices.Contains(inside.Crashed, q.QueueID) {
+					return "has crashed, and exists only on " + node
+				}
+			}
 			return reportIf(q.Down(), "is %s, and exists only on %s", q.Status, joinNodeNames(hostingNodes(q)))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
@@ -23,6 +28,7 @@ var classicRules = []rule[*plan.Queue]{
 			for _, node := range e.Status.Nodes {
 				if slices.Contains(hostingNodes(q), plan.NodeName(node.NodeName)) {
 					fix = append(fix, dockerLogs(node.Container))
+					fix = append(fix, restartAsLastResort(node)...)
 				}
 			}
 			return monitoring.RunbookQueueDown, fix
@@ -56,63 +62,78 @@ var classicRules = []rule[*plan.Queue]{
 	},
 }
 
+// allReplicasStopped reports whether none of a queue's replicas is running, although all their nodes are.
+func (s *Status) allReplicasStopped(q *plan.Queue) bool {
+	return len(q.Replicas) > 0 && !slices.ContainsFunc(q.Replicas, func(r plan.Replica) bool {
+		node, _ := s.state.Node(r.Node)
+		return !r.Online.Is(false) || !node.Running()
+	})
+}
+
 // replicaRules apply to quorum queues and streams.
 var replicaRules = []rule[*plan.Queue]{
 	{
-		// A queue is half deleted if none of its replicas is running although their nodes are. Deleting it
-		// discards any data that the replicas still have on disk. The fix warns about this, because the replicas
-		// may have stopped for a reason other than a deletion.
+		// Deleting a queue is only suggested if every node has shown that it has no data of the queue.
 		kind: "queue-half-deleted", skipsRemainingRules: true,
 		check: func(s *Status, q *plan.Queue) string {
-			return reportIf(len(q.Replicas) > 0 && s.state.HalfDeleted(q),
-				"is half deleted: its nodes (%s) are running, but none of its replicas is", joinNodeNames(q.Members()))
+			mayHaveData := func(n NodeStatus) bool {
+				return !slices.Contains(s.service.inspections[n.Name].Deleted, q.QueueID)
+			}
+			return reportIf(s.allReplicasStopped(q) && !slices.ContainsFunc(s.Nodes, mayHaveData),
+				"is half deleted: its nodes (%s) are running, but none has its data", joinNodeNames(q.Members()))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			explanation := "The queue exists, but none of its replicas is running even though their nodes are. Most " +
-				"likely a deletion of the queue was interrupted, and its messages are gone. The queue accepts no " +
-				"messages, but it does not block anything else."
+			explanation := "The queue exists, but no node has a replica or any files of it. Most likely, its " +
+				"deletion was interrupted. The queue accepts no messages, but it does not block anything else."
 			return explanation, []string{
-				"# If nobody deleted the queue, do not delete it now, because its messages may still be on disk.",
-				"# The log may show why its replicas are not running:",
-				dockerLogs(e.anyNode().Container),
-				"# If the queue was meant to be deleted, this completes the deletion and discards any remaining " +
-					"messages:",
+				"# This deletes the queue and its bindings. It can then be declared again:",
 				queueCommand(e.anyNode(), q.QueueID, "rabbitmqctl", "delete_queue", nil),
 			}
 		},
 	},
 	{
+		kind: "queue-stopped", skipsRemainingRules: true,
+		causes: []Kind{NodeWithoutQueues},
+		check: func(s *Status, q *plan.Queue) string {
+			return reportIf(s.allReplicasStopped(q), "its nodes (%s) are running, but none of its replicas is%s",
+				joinNodeNames(q.Members()), s.replicaNotes(q))
+		},
+		explain: func(e *Examination, q *plan.Queue) (string, []string) {
+			explanation := "The queue neither accepts nor delivers messages. Do not delete it: crashed " +
+				"replicas keep their messages on disk, and bring them back when they are restarted."
+			return explanation, e.restartReplicasCommands(q)
+		},
+	},
+	{
 		kind:   "queue-without-leader",
-		causes: nodeUnavailableKinds,
+		causes: append([]Kind{"process-hung"}, nodeUnavailableKinds...),
 		check: func(_ *Status, q *plan.Queue) string {
 			return reportIf(!q.HasLeader(),
 				"has no leader with a majority (replicas on %s; online: %s)", joinNodeNames(q.Members()),
 				joinNodeNames(q.Online()))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			return monitoring.RunbookQueueNoLeader,
-				[]string{"# Start the nodes that host its replicas. If they are already running, inspect the replicas:",
-					e.replicaStatusCommand(q)}
+			return monitoring.RunbookQueueNoLeader, e.restartReplicasCommands(q)
 		},
 	},
 	{
 		kind:   "replica-offline",
 		causes: nodeUnavailableKinds,
-		check: func(_ *Status, q *plan.Queue) string {
+		check: func(s *Status, q *plan.Queue) string {
 			offline := q.Offline()
-			return reportIf(len(offline) > 0, "its replicas on %s are offline", joinNodeNames(offline))
+			if len(offline) == 0 {
+				return ""
+			}
+			var starved []string
+			for _, n := range s.stoppedReplicaNodes(q) {
+				starved = append(starved, n.Name)
+			}
+			return "its replicas on " + joinNodeNames(offline) + " are offline" +
+				reportIf(len(starved) > 0, ", so its consumers on %s receive nothing", joinNodeNames(starved)) +
+				s.replicaNotes(q)
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			fix := []string{"# Start the nodes that host its replicas. If they are already running, inspect the " +
-				"replicas:", e.replicaStatusCommand(q)}
-			for _, node := range e.Status.Nodes {
-				if slices.Contains(q.Offline(), plan.NodeName(node.NodeName)) && node.Responds() {
-					fix = append(fix,
-						"# If "+node.Name+" has been running for minutes without its replica, restart it and deploy:",
-						shellCommand("docker", "restart", node.Container), e.upCommand())
-				}
-			}
-			return monitoring.RunbookReplicaOffline, fix
+			return monitoring.RunbookReplicaOffline, e.restartReplicasCommands(q)
 		},
 	},
 	{

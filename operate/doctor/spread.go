@@ -63,7 +63,8 @@ func measureSpread(ctx context.Context, c *cluster.Cluster) (*Spread, error) {
 		if err != nil {
 			return nil, err
 		}
-		defer connection.Close() // All connections must stay open until they have been counted.
+		// All connections must stay open until they have been counted.
+		defer func() { _ = connection.CloseDeadline(time.Now().Add(cluster.RequestTimeout)) }()
 	}
 
 	var receivedByNode map[string]int

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"warren/internal/peer"
 	"warren/internal/plan"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -49,6 +50,10 @@ type Status struct {
 
 	// state is the cluster as package observe reports it, in the form that the planner takes as its input.
 	state plan.State
+	// unobserved describes the details that could not be read, with the reasons. [Check] reports them.
+	unobserved []string
+	// service is empty unless the status comes from [Check].
+	service service
 }
 
 // NodeStatus is the state of one node.
@@ -62,6 +67,12 @@ type NodeStatus struct {
 	VolumeMissing bool `json:"volumeMissing,omitempty"`
 	// DataMissing is true if the node refuses to start because its data directory does not contain its data.
 	DataMissing bool `json:"dataMissing,omitempty"`
+	// Crash is the zero value unless the container has crashed recently.
+	Crash Crash `json:"crash,omitzero"`
+	// ContainerMemory is the container's memory limit in bytes, or 0 if it has none.
+	ContainerMemory int64 `json:"containerMemory,omitempty"`
+	// Agent is the status of the node's agent, or nil if the agent did not respond.
+	Agent *peer.Status `json:"agent,omitempty"`
 	// VMListening is true if the Erlang VM accepts connections from other nodes. The VM does so even while the
 	// RabbitMQ application is stopped.
 	VMListening bool `json:"runtime"`
@@ -153,6 +164,8 @@ func (n NodeStatus) Describe() (state string, serves bool) {
 	switch {
 	case n.DataMissing:
 		return "disk missing", false
+	case n.crashes() && !n.AMQP && !n.Drained:
+		return "crashing", false
 	case n.State != stateRunning:
 		return n.State, false
 	case n.WithoutQueues:
@@ -163,6 +176,8 @@ func (n NodeStatus) Describe() (state string, serves bool) {
 		return "memory alarm", false
 	case n.DiskAlarm:
 		return "disk alarm", false
+	case n.Responds() && n.agentReport().Impairment != peer.Impairment{}:
+		return "impaired", false
 	case n.Responds() && n.AMQP:
 		return "serving", true
 	case n.Responds():
@@ -200,6 +215,8 @@ func (queues Queues) MarshalJSON() ([]byte, error) {
 		GroupSize int  `json:"groupSize"`
 		Messages  int  `json:"messages"`
 		Consumers int  `json:"consumers"`
+		// Unacknowledged is included in Messages.
+		Unacknowledged int `json:"unacknowledged"`
 	}
 	var rows []row
 	for i := range queues {
@@ -209,7 +226,7 @@ func (queues Queues) MarshalJSON() ([]byte, error) {
 			Leader: q.Leader, Members: hostingNodes(q), Online: q.Online(), NonVoters: q.NonVoters(),
 			Elects: q.NewTerm,
 			Behind: map[plan.NodeName]int64{}, GroupSize: q.GroupSize(),
-			Messages: q.Messages.Or(-1), Consumers: q.Consumers.Or(-1),
+			Messages: q.Messages.Or(-1), Consumers: q.Consumers.Or(-1), Unacknowledged: q.Unacknowledged.Or(-1),
 		}
 		for _, replica := range q.Replicas {
 			if replica.Lag > 0 {

@@ -22,6 +22,8 @@ var (
 	sandboxSource string
 	//go:embed warren_fault.erl
 	faultSource string
+	//go:embed warren_doctor.erl
+	doctorSource string
 	//go:embed warren_lock.erl
 	lockSource string
 	//go:embed node_pulse.erl
@@ -60,6 +62,11 @@ func Transfer(function string, argument any) Call {
 // restore that must run inside a node.
 func Replicas(function string, argument any) Call {
 	return Call{module: module{"warren_replicas", replicasSource}, function: function, argument: argument}
+}
+
+// Doctor returns a call of a function in warren_doctor.erl, which looks for problems inside a node.
+func Doctor(function string, argument any) Call {
+	return Call{module: module{"warren_doctor", doctorSource}, function: function, argument: argument}
 }
 
 // Fault returns a call of a function in warren_fault.erl, which injects and heals faults.

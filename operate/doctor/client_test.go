@@ -1,0 +1,76 @@
+package doctor
+
+import (
+	"context"
+	"encoding/binary"
+	"io"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/topology"
+)
+
+// scriptedBroker returns the URL of a server that responds to the protocol header, and to each frame after
+// it, with the next method. An empty method means no response.
+func scriptedBroker(t *testing.T, methods ...string) string {
+	t.Helper()
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = listener.Close() })
+	serve := func(conn net.Conn) {
+		defer conn.Close()
+		header := make([]byte, 8)
+		_, _ = io.ReadFull(conn, header)
+		for _, method := range methods {
+			if method != "" {
+				frame := binary.BigEndian.AppendUint32([]byte{1, 0, 0}, uint32(len(method)))
+				_, _ = conn.Write(append(frame, method+"\xce"...))
+			}
+			_, _ = io.ReadFull(conn, header)
+			_, _ = io.CopyN(io.Discard, conn, int64(binary.BigEndian.Uint32(header[3:])))
+		}
+		_, _ = io.Copy(io.Discard, conn)
+	}
+	go func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			go serve(conn)
+		}
+	}()
+	return "amqp://user:secret@" + listener.Addr().String()
+}
+
+func TestRefusalHasTheReasonOfRabbitMQ(t *testing.T) {
+	const (
+		start   = "\x00\x0a\x00\x0a\x00\x09\x00\x00\x00\x00\x00\x00\x00\x05PLAIN\x00\x00\x00\x05en_US"
+		tune    = "\x00\x0a\x00\x1e\x07\xff\x00\x02\x00\x00\x00\x3c"
+		refusal = "\x00\x0a\x00\x32\x02\x1d\x11vhost '/' is down\x00\x0a\x00\x28"
+	)
+	endpoints := []endpoint{{name: "rabbit1", url: scriptedBroker(t, start, tune, "", refusal)}}
+	assert.Equal(t, []clientFailure{{"rabbit1", "app", "/", "cannot log in: vhost '/' is down"}},
+		tryClients(t.Context(), nil, endpoints, []login{{"app", "secret", "/"}}))
+}
+
+func TestSilentEndpointIsTriedOnce(t *testing.T) {
+	ctx, cancel := context.WithTimeoutCause(t.Context(), 200*time.Millisecond, errNoResponse)
+	defer cancel()
+	failures := tryClients(ctx, nil, []endpoint{{url: scriptedBroker(t)}}, make([]login, 3))
+	require.Len(t, failures, 1)
+	assert.Contains(t, failures[0].reason, "no response")
+}
+
+func TestLoginsCoverEveryUserAndVirtualHost(t *testing.T) {
+	outputs := topology.Outputs{Username: "admin", Password: "a", Users: map[string]topology.UserOutput{
+		"app": {Password: "b", AMQPURL: "amqp://host/shop"}, "viewer": {AMQPURL: "amqp://host/%2F"},
+	}}
+	permissions := []permission{{"admin", "/"}, {"admin", "shop"}, {"stranger", "other"}, {"app", "billing"}}
+	assert.Equal(t, []login{{"admin", "a", "/"}, {"app", "b", "shop"}, {"app", "b", "billing"}},
+		chooseLogins(outputs, permissions, func(user string) bool { return user == "app" }))
+}

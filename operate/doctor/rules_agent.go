@@ -1,0 +1,146 @@
+package doctor
+
+import (
+	"fmt"
+	"strings"
+
+	"warren/internal/english"
+	"warren/internal/peer"
+	"warren/internal/plan"
+)
+
+// crashLoopRestarts is the number of restarts from which a container counts as crashing repeatedly.
+const crashLoopRestarts = 3
+
+// agentProblem returns a problem that the node's agent reports. subject is zero for a problem of the whole
+// node.
+func (n NodeStatus) agentProblem(kind peer.ProblemKind, subject plan.QueueID) (peer.Problem, bool) {
+	for _, p := range n.agentReport().Problems {
+		matches := subject == plan.QueueID{} || subject == plan.QueueID{VHost: p.VHost, Name: p.Name}
+		if p.Kind == kind && matches {
+			return p, true
+		}
+	}
+	return peer.Problem{}, false
+}
+
+// agentReport returns what the agent knows about its node, or the zero value if it did not respond.
+func (n NodeStatus) agentReport() peer.Node {
+	if n.Agent == nil || n.Agent.Node == nil {
+		return peer.Node{}
+	}
+	return *n.Agent.Node
+}
+
+// repairNote returns a clause that says what the agent does about a problem, to be appended to a finding. It
+// returns "" if the agent does not report the problem.
+func (n NodeStatus) repairNote(kind peer.ProblemKind, subject plan.QueueID) string {
+	p, reported := n.agentProblem(kind, subject)
+	if !reported {
+		return ""
+	}
+	note := "; the agent of " + n.Name + " is about to repair this"
+	if p.Obstacle != "" {
+		note = "; the agent of " + n.Name + " does not repair this: " + p.Obstacle
+	}
+	return note + reportIf(p.Attempts > 0, " (%s in the last hour)", english.Plural(p.Attempts, "attempt")) +
+		reportIf(p.Detail != "", "; it reports: %s", p.Detail)
+}
+
+// waitNote returns a clause that says what the agent is waiting for, if anything.
+func (n NodeStatus) waitNote() string {
+	if n.Agent == nil || n.Agent.Reason == "" {
+		return ""
+	}
+	return fmt.Sprintf("; its agent is %s: %s", n.Agent.Phase, n.Agent.Reason)
+}
+
+// replicaNotes returns the repair notes for the replicas of a queue.
+func (s *Status) replicaNotes(q *plan.Queue) string {
+	var notes strings.Builder
+	for _, n := range s.Nodes {
+		notes.WriteString(n.repairNote(peer.ReplicaStopped, q.QueueID))
+	}
+	return notes.String()
+}
+
+// reportedByAgent returns a check for a problem of a whole node that only its agent can detect.
+func reportedByAgent(kind peer.ProblemKind, description string) func(*Status, NodeStatus) string {
+	return func(_ *Status, n NodeStatus) string {
+		note := n.repairNote(kind, plan.QueueID{})
+		return reportIf(note != "", "%s%s", description, note)
+	}
+}
+
+func explainStuckNode(_ *Examination, n NodeStatus) (string, []string) {
+	explanation := "The node serves nobody, and is unlikely to recover without a restart. Its data is still " +
+		"on its disk. The agent logs diagnostics before it restarts a node."
+	return explanation, []string{
+		dockerLogs(n.Container),
+		"# Start any other nodes that are down. If the agent does not restart this node, or you cannot wait:",
+		shellCommand("docker", "restart", "-t", "10", n.Container),
+	}
+}
+
+// crashes reports whether the node has recently run out of memory or exited repeatedly.
+func (n NodeStatus) crashes() bool {
+	return n.Crash.OutOfMemory || n.Crash.Restarts >= crashLoopRestarts
+}
+
+func (n NodeStatus) describeCrash() string {
+	return reportIf(n.Crash.OutOfMemory, "ran out of memory and was killed by the kernel; ") +
+		"Docker has restarted it " + english.Plural(n.Crash.Restarts, "time") +
+		reportIf(n.ContainerMemory > 0, "; its container may use %s of memory", FormatBytes(n.ContainerMemory)) +
+		"; before its last exit, it logged: " + n.Crash.Reason
+}
+
+func explainCrash(e *Examination, n NodeStatus) (string, []string) {
+	explanation := "The node exits without being asked to, and disconnects its clients each time. Its data " +
+		"is still on its disk. Restarting it again does not remove the cause. If RabbitMQ was killed without " +
+		"logging an error, its container or its host has most likely run out of memory."
+	fix := []string{dockerLogs(n.Container)}
+	if n.ContainerMemory > 0 {
+		memory := max(2*n.ContainerMemory, 1<<30)
+		fix = append(fix, "# If it lacks memory and its host has enough, give the container more at once:",
+			shellCommand("docker", "update", "--memory", formatInt(memory), "--memory-swap", formatInt(memory),
+				n.Container))
+	}
+	return explanation, append(fix,
+		"# Correct what the log reports, or raise warren:memoryLimit. Then deploy:", e.upCommand())
+}
+
+// agentRules report the problems of parts of a node. The replicas of queues are covered by replicaRules.
+var agentRules = []rule[onNode[peer.Problem]]{
+	{
+		kind: "vhost-stopped",
+		check: func(_ *Status, p onNode[peer.Problem]) string {
+			return reportIf(p.item.Kind == peer.VHostStopped, "the virtual host %q has stopped%s", p.item.VHost,
+				p.node.repairNote(p.item.Kind, plan.QueueID{VHost: p.item.VHost, Name: p.item.Name}))
+		},
+		explain: func(_ *Examination, p onNode[peer.Problem]) (string, []string) {
+			explanation := "The node refuses the clients of this virtual host, and its classic queues there are " +
+				"down. Restarting the virtual host deletes nothing."
+			return explanation, []string{
+				dockerExec(p.node, "rabbitmqctl", "restart_vhost", "--vhost", p.item.VHost),
+				"# If it stops again, the log shows why:", dockerLogs(p.node.Container),
+			}
+		},
+	},
+	{
+		kind:   "coordination-stopped",
+		causes: []Kind{NodeWithoutQueues},
+		check: func(_ *Status, p onNode[peer.Problem]) string {
+			return reportIf(p.item.Kind == peer.ReplicaStopped && p.item.VHost == "",
+				"its replica of %s has stopped%s", raftGroup{Name: p.item.Name},
+				p.node.repairNote(p.item.Kind, plan.QueueID{Name: p.item.Name}))
+		},
+		explain: func(_ *Examination, p onNode[peer.Problem]) (string, []string) {
+			explanation := "A node needs the metadata store to declare anything and to learn of new queues, " +
+				"bindings and users. It needs the stream coordinator to serve the clients of streams."
+			return explanation, append([]string{
+				"# Restart the stopped replica. This closes no connection and deletes nothing:",
+				evalCommand(p.node, restartCoordination),
+			}, restartAsLastResort(p.node)...)
+		},
+	},
+}

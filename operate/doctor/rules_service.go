@@ -1,0 +1,438 @@
+package doctor
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"warren/internal/english"
+	"warren/internal/plan"
+)
+
+// onNode is something that was found on a node.
+type onNode[T any] struct {
+	node NodeStatus
+	item T
+}
+
+// applyOnNode is like applyRules for several items on one node.
+func applyOnNode[T any](
+	problems []Problem, s *Status, rules []rule[onNode[T]], n NodeStatus, items []T,
+) []Problem {
+	for _, item := range items {
+		problems = applyRules(problems, s, rules, onNode[T]{n, item}, Problem{Subject: n.Name})
+	}
+	return problems
+}
+
+func problemOfQueue(id plan.QueueID) Problem { return Problem{Subject: QueueName(id), Queue: id} }
+
+// serviceProblems returns the problems that the agents and the service checks have found.
+func (s *Status) serviceProblems() (problems []Problem) {
+	for _, n := range s.Nodes {
+		inside := s.service.inspections[n.Name]
+		problems = applyOnNode(problems, s, agentRules, n, n.agentReport().Problems)
+		problems = applyOnNode(problems, s, processRules, n, inside.Processes)
+		problems = applyOnNode(problems, s, groupRules, n, inside.Groups)
+		problems = applyOnNode(problems, s, inspectionRules, n, []inspection{inside})
+		for _, q := range inside.Queues {
+			problems = applyRules(problems, s, loadRules, q, problemOfQueue(q.QueueID))
+		}
+		for _, c := range inside.Consumers {
+			problems = applyRules(problems, s, consumerRules, onNode[stuckConsumer]{n, c},
+				problemOfQueue(c.QueueID))
+		}
+	}
+	for _, l := range s.service.limits {
+		subject := "virtual host " + l.VHost
+		if l.User != "" {
+			subject = "user " + l.User
+		}
+		for _, key := range slices.Sorted(maps.Keys(l.Value)) {
+			problems = applyRules(problems, s, limitRules, limit{l, key}, Problem{Subject: subject})
+		}
+	}
+	for _, f := range s.service.failures {
+		problems = applyRules(problems, s, clientRules, f, Problem{Subject: f.endpoint})
+	}
+	problems = applyRules(problems, s, trafficRules, struct{}{}, Problem{})
+	for _, e := range s.service.loggedErrors {
+		problems = applyRules(problems, s, logRules, e, Problem{})
+	}
+	for _, reason := range s.service.unchecked {
+		problems = applyRules(problems, s, uncheckedRules, reason, Problem{})
+	}
+	return problems
+}
+
+// clientRules report every test connection that failed, whether or not another rule explains why.
+var clientRules = []rule[clientFailure]{{
+	kind: "client-not-served",
+	causes: []Kind{
+		"vhost-stopped", "limit-reached", "vm-frozen", NodeWithoutQueues, "management-refuses", "process-hung",
+		"certificate-refused", "coordination-stopped", "partition",
+	},
+	check: func(s *Status, f clientFailure) string {
+		return fmt.Sprintf("user %q in virtual host %q %s", f.user, f.vhost, f.reason) +
+			reportIf(strings.Contains(f.reason, "limit"), "%s", s.topUsers(anyConnection))
+	},
+	explain: func(e *Examination, f clientFailure) (string, []string) {
+		return "The doctor connected as an application does, and was not served.", e.clientFix(f)
+	},
+}}
+
+// nodeLimits maps RabbitMQ's settings that can be raised at run time to the errors that they cause. Each
+// pattern captures the value of the setting.
+var nodeLimits = map[string]*regexp.Regexp{
+	"connection_max":       regexp.MustCompile(`node connection limit \((\d+)\)`),
+	"channel_max_per_node": regexp.MustCompile(`channels opened on node .* limit of \(?(\d+)`),
+	"cluster_queue_limit":  regexp.MustCompile(`queue limit in cluster \((\d+)\)`),
+}
+
+// raised returns a limit that leaves room for more clients.
+func raised(limit int64) int64 { return limit + max(100, limit/10) }
+
+// clientFix returns the steps that RabbitMQ's reason for a failure suggests.
+func (e *Examination) clientFix(f clientFailure) []string {
+	nodes := slices.DeleteFunc(slices.Clone(e.Status.Nodes), func(n NodeStatus) bool { return !n.AMQP })
+	i := slices.IndexFunc(nodes, func(n NodeStatus) bool { return n.Name == f.endpoint })
+	if i >= 0 {
+		nodes = nodes[i : i+1]
+	}
+	for setting, pattern := range nodeLimits {
+		match := pattern.FindStringSubmatch(f.reason)
+		if match == nil {
+			continue
+		}
+		value, _ := strconv.ParseInt(match[1], 10, 64) // The pattern only matches digits.
+		fix := []string{"# Fix the application that uses up the limit. This raises it until the node restarts:"}
+		for _, n := range nodes {
+			fix = append(fix,
+				evalCommand(n, fmt.Sprintf("application:set_env(rabbit, %s, %d).", setting, raised(value))))
+		}
+		return append(fix,
+			"# To keep a higher limit, set warren:connectionMax or warren:rabbitmqConf, and deploy.")
+	}
+	mentions := func(texts ...string) bool {
+		return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(f.reason, text) })
+	}
+	logs := shellCommand("warren", "logs", "--since", "5m", "--stack", e.Stack)
+	switch {
+	case mentions("' is down") && i >= 0:
+		return []string{dockerExec(nodes[0], "rabbitmqctl", "restart_vhost", "--vhost", f.vhost)}
+	case mentions("limit", "' is down", "has blocked"):
+		return []string{logs}
+	case mentions("refused for user", "password", "ACCESS_REFUSED", "not found"):
+		return []string{
+			logs, dockerExec(e.anyNode(), "rabbitmqctl", "list_user_permissions", "--", f.user),
+			"# If a user, password, permission or virtual host was changed by hand, deploy to restore it:",
+			e.upCommand(),
+		}
+	case i >= 0:
+		return append([]string{"# Check the log, and any firewall between this machine and the node:", logs},
+			restartAsLastResort(nodes[0])...)
+	}
+	return []string{"# Fix any problems of the nodes first. Then check the log and any firewall:", logs}
+}
+
+// waitsForAnother reports whether the process is only waiting for a response from another process.
+func (p hungProcess) waitsForAnother() bool { return len(p.Stack) > 0 && p.Stack[0] == "gen:do_call" }
+
+func (p hungProcess) String() string {
+	name := cmp.Or(p.Name, p.Module)
+	if p.Queue.Name != "" {
+		name = "queue " + QueueName(p.Queue)
+	}
+	return fmt.Sprintf("the process %s (%s) does not respond, and has %s waiting; it is in %s", p.PID, name,
+		english.Plural(p.Mailbox, "request"), strings.Join(p.Stack, " < "))
+}
+
+var processRules = []rule[onNode[hungProcess]]{
+	{
+		kind: "client-not-reading", isWarning: true, skipsRemainingRules: true,
+		check: func(_ *Status, p onNode[hungProcess]) string {
+			writes := p.item.Module == "rabbit_writer" || p.item.Module == "rabbit_amqp_writer"
+			return reportIf(writes && !p.item.Suspended, "cannot send to a client: %s", p.item)
+		},
+		explain: func(_ *Examination, p onNode[hungProcess]) (string, []string) {
+			explanation := "A consumer does not read its messages as fast as they arrive. If it uses automatic " +
+				"acknowledgements, closing its connection loses the messages that are on their way."
+			return explanation, []string{
+				"# Find the connection with pending bytes, and give its consumers a prefetch limit:",
+				dockerExec(p.node, "rabbitmqctl", "list_connections", "name", "user", "send_pend"),
+			}
+		},
+	},
+	{
+		kind: "process-hung",
+		check: func(_ *Status, p onNode[hungProcess]) string {
+			return reportIf(!p.item.waitsForAnother(), "%s", p.item)
+		},
+		explain: explainHungProcess,
+	},
+	{
+		kind:   "process-waiting",
+		causes: append([]Kind{"process-hung", "raft-stalled", "queue-without-leader"}, nodeUnavailableKinds...),
+		check: func(_ *Status, p onNode[hungProcess]) string {
+			return reportIf(p.item.waitsForAnother(), "%s", p.item)
+		},
+		explain: explainHungProcess,
+	},
+}
+
+func explainHungProcess(_ *Examination, p onNode[hungProcess]) (string, []string) {
+	explanation := "A part of RabbitMQ has not responded for ten seconds. Clients that depend on it wait " +
+		"without an error. It is stuck, or its node's CPU or disk is overloaded. Agents do not repair this."
+	pid := fmt.Sprintf("list_to_pid(%q)", p.item.PID)
+	fix := []string{"# Check whether the node is only overloaded:",
+		shellCommand("docker", "stats", "--no-stream", p.node.Container)}
+	switch {
+	case p.item.Suspended:
+		return explanation, []string{
+			"# The process was suspended. Let it continue:", evalCommand(p.node, "sys:resume("+pid+")."),
+		}
+	case p.item.Module == "ra_server_proc" || p.item.Module == "ra_log_wal":
+		fix = append(fix, "# End the process. RabbitMQ restarts it from its files, with all confirmed messages:",
+			evalCommand(p.node, "exit("+pid+", kill)."))
+	case p.item.Module == "rabbit_channel" || p.item.Module == "rabbit_reader":
+		fix = append(fix, closeConnectionWarning, evalCommand(p.node, "exit("+pid+", kill)."))
+	}
+	return explanation, append(fix, restartAsLastResort(p.node)...)
+}
+
+const closeConnectionWarning = "# This disconnects the client, and requeues its unacknowledged messages. " +
+	"Its exclusive and auto-delete queues are deleted:"
+
+func (g raftGroup) String() string {
+	switch g.Name {
+	case "":
+		return "queue " + QueueName(g.Queue)
+	case "rabbitmq_metadata":
+		return "the metadata store"
+	case "rabbit_stream_coordinator":
+		return "the stream coordinator"
+	}
+	return g.Name
+}
+
+var groupRules = []rule[onNode[raftGroup]]{{
+	kind: "raft-stalled",
+	causes: append([]Kind{"process-hung", "process-missing", "coordination-stopped", "queue-without-leader"},
+		nodeUnavailableKinds...),
+	check: func(_ *Status, g onNode[raftGroup]) string { return g.item.String() + " makes no progress" },
+	explain: func(_ *Examination, g onNode[raftGroup]) (string, []string) {
+		explanation := "For ten seconds, the leader was unreachable or could not store anything on a majority " +
+			"of the replicas. Clients wait for their confirms and declarations."
+		return explanation, append([]string{
+			"# Look for a stalled disk, or for a network problem between the nodes:", dockerLogs(g.node.Container),
+		}, restartAsLastResort(g.node)...)
+	},
+}}
+
+var inspectionRules = []rule[onNode[inspection]]{
+	{
+		kind:   "process-missing",
+		causes: []Kind{NodeWithoutQueues},
+		check: func(_ *Status, i onNode[inspection]) string {
+			return reportIf(len(i.item.Missing) > 0, "is running without %s", strings.Join(i.item.Missing, ", "))
+		},
+		explain: func(_ *Examination, i onNode[inspection]) (string, []string) {
+			return "An essential part of RabbitMQ has stopped, and RabbitMQ has not restarted it.",
+				append([]string{dockerLogs(i.node.Container)}, restartAsLastResort(i.node)...)
+		},
+	},
+	{
+		kind: "link-down", isWarning: true,
+		check: func(_ *Status, i onNode[inspection]) string {
+			return reportIf(len(i.item.Links) > 0, "cannot run %s", strings.Join(i.item.Links, ", "))
+		},
+		explain: func(_ *Examination, i onNode[inspection]) (string, []string) {
+			return "A shovel or federation link moves no messages. They wait at its source.", []string{
+				"# The log shows whether the address, the credentials or a queue is at fault:",
+				dockerLogs(i.node.Container),
+			}
+		},
+	},
+}
+
+var loadRules = []rule[queueLoad]{{
+	kind: "queue-full",
+	check: func(_ *Status, q queueLoad) string {
+		const full = "is full and rejects new messages: it has %v, and its limit is %v%s"
+		note := reportIf(q.DeadLettered > 0, "; %d are waiting for a dead-letter queue that is missing or full",
+			q.DeadLettered)
+		length := q.Ready + q.DeadLettered
+		withAnotherMessage := q.ReadyBytes + q.ReadyBytes/max(1, q.Ready)
+		return cmp.Or(
+			reportIf(q.Rejects && q.MaxLength >= 0 && length >= q.MaxLength, full,
+				english.Plural(length, "message"), q.MaxLength, note),
+			reportIf(q.Rejects && q.MaxBytes >= 0 && withAnotherMessage > q.MaxBytes, full,
+				FormatBytes(int64(q.ReadyBytes)), FormatBytes(int64(q.MaxBytes)), note))
+	},
+	explain: func(e *Examination, q queueLoad) (string, []string) {
+		explanation := "Publishers get a negative confirm for every message that is routed to this queue. " +
+			"Publishers that do not use confirms lose those messages."
+		return explanation, []string{
+			"# Start or add consumers. To make room at once, raise the limit in the policy that sets it:",
+			dockerExec(e.anyNode(), "rabbitmqctl", "list_policies", "--vhost", q.VHost),
+			dockerExec(e.anyNode(), "rabbitmqctl", "list_operator_policies", "--vhost", q.VHost),
+			"# A limit in the queue's arguments cannot be raised. In that case, see `warren move-queue --help`.",
+		}
+	},
+}}
+
+var consumerRules = []rule[onNode[stuckConsumer]]{{
+	// This is a warning, because RabbitMQ cannot tell a hung consumer from a consumer with a long job.
+	kind: "consumer-stuck", isWarning: true,
+	check: func(s *Status, c onNode[stuckConsumer]) string {
+		i := slices.IndexFunc(s.Queues, func(q plan.Queue) bool { return q.QueueID == c.item.QueueID })
+		othersWait := c.item.Held > 1 || i >= 0 && s.Queues[i].Messages.Or(0) > s.Queues[i].Unacknowledged.Or(0)
+		return reportIf(othersWait, "a consumer of user %q on %s has held %s for up to %s, and acknowledged "+
+			"none during this check (channel %s)", c.item.User, c.node.Name, english.Plural(c.item.Held, "message"),
+			time.Duration(c.item.Seconds)*time.Second, c.item.Channel)
+	},
+	explain: func(_ *Examination, c onNode[stuckConsumer]) (string, []string) {
+		explanation := "No other consumer can receive these messages. Unless its jobs take this long, the " +
+			"application hangs or does not acknowledge. Requeuing a message counts toward its delivery limit."
+		return explanation, []string{
+			"# Start another consumer, and restart the application. If you cannot reach it, continue here.",
+			closeConnectionWarning,
+			evalCommand(c.node,
+				fmt.Sprintf(`rabbit_networking:close_connection(list_to_pid(%q), "stuck consumer").`,
+					c.item.Connection)),
+		}
+	},
+}}
+
+var limitRules = []rule[limit]{{
+	kind: "limit-reached",
+	check: func(s *Status, l limit) string {
+		used, byWhom := s.usageOf(l)
+		return reportIf(l.Value[l.key] >= 0 && used >= l.Value[l.key],
+			"has reached its limit %s, with %d of %d%s",
+			l.key, used, l.Value[l.key], byWhom)
+	},
+	explain: func(e *Examination, l limit) (string, []string) {
+		// The command replaces all limits, so it has to repeat the others.
+		values := maps.Clone(l.Value)
+		for key, value := range values {
+			if used, _ := e.Status.usageOf(limit{l.limits, key}); value >= 0 && used >= value {
+				values[key] = raised(used)
+			}
+		}
+		definition, _ := json.Marshal(values) // A map of numbers can always be encoded.
+		command := []string{"rabbitmqctl", "set_vhost_limits", "--vhost", l.VHost, string(definition)}
+		if l.User != "" {
+			command = []string{"rabbitmqctl", "set_user_limits", "--", l.User, string(definition)}
+		}
+		return "RabbitMQ refuses whatever would exceed the limit. Often, an application has a leak.", []string{
+			"# This raises the limit at once. Then fix the application, or update your definitions files:",
+			dockerExec(e.anyNode(), command...),
+		}
+	},
+}}
+
+// usersOfChannels returns a clause that names the users of the channels that match, or "" if none does.
+func (s *Status) usersOfChannels(matches func(channelRates) bool) string {
+	channels := map[string]int64{}
+	for _, c := range s.service.channels {
+		if matches(c) {
+			channels[c.User+" in "+c.VHost]++
+		}
+	}
+	return largest("users with such channels", channels, formatInt)
+}
+
+// trafficRules detect applications that are connected, but achieve nothing.
+var trafficRules = []rule[struct{}]{
+	{
+		kind:   "publishers-blocked",
+		causes: []Kind{"memory-alarm", "disk-alarm"},
+		check: func(s *Status, _ struct{}) string {
+			users := s.topUsers(func(c clientConnection) bool { return c.State == "blocked" })
+			return reportIf(users != "", "RabbitMQ has blocked connections that publish%s", users)
+		},
+		explain: func(e *Examination, _ struct{}) (string, []string) {
+			return "A memory or disk alarm blocks publishers, and the consumers that share their connections.",
+				[]string{
+					dockerExec(e.anyNode(), "rabbitmq-diagnostics", "alarms"),
+					"# If there is no alarm and the problem persists, have the applications reconnect.",
+				}
+		},
+	},
+	{
+		kind: "messages-unroutable", isWarning: true,
+		check: func(s *Status, _ struct{}) string {
+			users := s.usersOfChannels(func(c channelRates) bool {
+				published := c.Stats.Published.Rate
+				return published >= 0.5 && c.Stats.Dropped.Rate+c.Stats.Returned.Rate >= 0.95*published
+			})
+			return reportIf(users != "", "some channels publish only messages that reach no queue%s", users)
+		},
+		explain: func(e *Examination, _ struct{}) (string, []string) {
+			explanation := "RabbitMQ confirms and discards a message that matches no binding. Unless these are " +
+				"events without subscribers, a queue or binding is missing, or the routing key is wrong."
+			return explanation, e.redeclareCommands()
+		},
+	},
+	{
+		kind: "redelivery-loop", isWarning: true,
+		check: func(s *Status, _ struct{}) string {
+			users := s.usersOfChannels(func(c channelRates) bool {
+				return c.Stats.Redelivered.Rate >= 1 && c.Stats.Acknowledged.Rate == 0
+			})
+			return reportIf(users != "", "some channels receive messages again, and acknowledge none%s", users)
+		},
+		explain: func(*Examination, struct{}) (string, []string) {
+			return "A consumer keeps requeuing messages that it cannot process, while other messages wait.",
+				[]string{"# Stop the consumer. See docs/troubleshooting.md#a-queue-is-growing-or-keeps-redelivering"}
+		},
+	},
+}
+
+func (e *Examination) redeclareCommands() []string {
+	return []string{
+		"# Check whether anything in your definitions files is missing or was changed, and restore it:",
+		shellCommand("warren", "declare", "--check", "--stack", e.Stack),
+		shellCommand("warren", "declare", "--stack", e.Stack),
+	}
+}
+
+// logRules cover the clients that the doctor cannot imitate, because it does not know their passwords or
+// what they do.
+var logRules = []rule[loggedError]{{
+	kind: "clients-get-errors", isWarning: true,
+	causes: []Kind{"client-not-served", "limit-reached", "queue-down", "queue-stopped", "queue-without-leader"},
+	check: func(s *Status, e loggedError) string {
+		ago := s.Time.Sub(e.last)
+		return reportIf(e.count >= 3 && ago < errorWindow/3,
+			"clients got this error %d times in the last minute, most recently %s ago: %.400s", e.count,
+			ago.Round(time.Second), e.reason)
+	},
+	explain: func(e *Examination, _ loggedError) (string, []string) {
+		explanation := "RabbitMQ keeps refusing what an application asks for. Either the application or the " +
+			"cluster's users, permissions, queues or settings have changed."
+		return explanation, append([]string{
+			"# The log shows the users and connections:",
+			shellCommand("warren", "logs", "--since", "5m", "--stack", e.Stack),
+		}, e.redeclareCommands()...)
+	},
+}}
+
+var uncheckedRules = []rule[string]{{
+	kind: "not-checked", isWarning: true,
+	causes: append([]Kind{"client-not-served", "process-hung", "management-silent"}, nodeUnavailableKinds...),
+	check:  func(_ *Status, reason string) string { return "could not " + reason },
+	explain: func(e *Examination, _ string) (string, []string) {
+		return "A check could not be made, so the cluster may have a problem that is not listed.", []string{
+			"# Check again. If the problem persists, look for an overloaded node or for errors in the log:",
+			e.doctorCommand(), shellCommand("warren", "logs", "--since", "5m", "--stack", e.Stack),
+		}
+	},
+}}

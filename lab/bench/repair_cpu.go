@@ -189,7 +189,7 @@ Find = fun() -> erpc:call(Node, erlang, whereis, [node_repair]) end,
 Running = %t,
 case Running of
     true -> erpc:call(Node, node_repair, start, [<<%q>>]);
-    false -> exit(Find(), kill)
+    false -> exit(Find(), shutdown)
 end,
 timer:sleep(200),
 Running = is_pid(Find()).`

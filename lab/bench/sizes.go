@@ -180,7 +180,7 @@ func (b *Bench) measureStatus(ctx context.Context, count int) error {
 		}
 		b.record(Sample{Row: rowListing, Values: map[string]float64{timeToList.Name: time.Since(began).Seconds()}})
 		began = time.Now()
-		if _, err := doctor.Observe(ctx, c); err != nil {
+		if _, err := doctor.Check(ctx, c); err != nil {
 			return err
 		}
 		b.record(Sample{Row: rowStatus, Values: map[string]float64{timeToList.Name: time.Since(began).Seconds()}})

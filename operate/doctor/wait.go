@@ -3,7 +3,6 @@ package doctor
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -38,12 +37,9 @@ func WaitHealthy(ctx context.Context, c *cluster.Cluster) error {
 }
 
 // WaitRecovered is like WaitHealthy, but adapts to the speed of the machine. It gives up after stallTimeout
-// without progress, or immediately if it finds a problem of one of the fatalKinds.
-func WaitRecovered(
-	ctx context.Context, c *cluster.Cluster, stallTimeout time.Duration, fatalKinds ...Kind,
-) error {
-	return wait.WhileProgressing(ctx, stallTimeout, observeInterval, healthyClusterGoal,
-		checkHealth(c, fatalKinds...))
+// without progress.
+func WaitRecovered(ctx context.Context, c *cluster.Cluster, stallTimeout time.Duration) error {
+	return wait.WhileProgressing(ctx, stallTimeout, observeInterval, healthyClusterGoal, checkHealth(c))
 }
 
 // healthyClusterGoal describes, for error messages, what is being waited for.
@@ -53,7 +49,7 @@ const healthyClusterGoal = "a healthy cluster"
 // observation can use seconds of CPU time that the cluster needs for its recovery. Once the check has seen
 // at least manyQueues queues, it therefore pauses before each observation, for twice the duration of the
 // previous one.
-func checkHealth(c *cluster.Cluster, fatalKinds ...Kind) func(context.Context) error {
+func checkHealth(c *cluster.Cluster) func(context.Context) error {
 	const manyQueues = 500
 	var pause time.Duration
 	queueCount := 0
@@ -69,17 +65,12 @@ func checkHealth(c *cluster.Cluster, fatalKinds ...Kind) func(context.Context) e
 		if err != nil || status.ClusterHealthy() {
 			return err
 		}
-		return newCheckError(status.clusterProblems(), fatalKinds)
+		return newCheckError(status.clusterProblems())
 	}
 }
 
-// newCheckError returns the error for a check that found problems. The error aborts the wait if a problem
-// has one of the fatalKinds.
-func newCheckError(problems []Problem, fatalKinds []Kind) error {
-	err := &UnhealthyError{problems}
-	if slices.ContainsFunc(problems, func(p Problem) bool { return slices.Contains(fatalKinds, p.Kind) }) {
-		return wait.Abort(err)
-	}
+// newCheckError returns the error for a check that found problems.
+func newCheckError(problems []Problem) error {
 	// Any change in the number of failures of each kind counts as progress.
 	failures := map[Kind]int{}
 	for _, p := range problems {
@@ -87,5 +78,5 @@ func newCheckError(problems []Problem, fatalKinds []Kind) error {
 			failures[p.Kind]++
 		}
 	}
-	return wait.AtStage(fmt.Sprint(failures), err)
+	return wait.AtStage(fmt.Sprint(failures), &UnhealthyError{problems})
 }

@@ -285,10 +285,10 @@ diagnose(_) ->
     After = reductions(),
     Executed = lists:sum([Count - maps:get(Pid, Before, 0) || {Pid, Count} <- maps:to_list(After)]),
     Stacks = [{Pid, stack(Pid)} || Pid <- maps:keys(After)],
-    UsesDisk = [Pid || {Pid, [{prim_file, _, _, _} | _]} <- Stacks] =/= [],
+    UsesDisk = lists:any(fun({_, Stack}) -> waits_for_disk(Stack) end, Stacks),
     Waiting = lists:usort([Stack || {Pid, Stack} <- Stacks, is_part_of_boot(Pid, Stack)]),
     %% Replicas keep following their leaders while the boot waits for Erlang's name server. That is no progress.
-    {InGlobal, Others} = lists:partition(fun(Stack) -> lists:keymember(global, 1, Stack) end, Waiting),
+    {InGlobal, Others} = lists:partition(fun waits_for_global/1, Waiting),
     #{
         booting => rabbit:is_booting(),
         busy => InGlobal =:= [] andalso (Executed > ?BUSY_REDUCTIONS orelse UsesDisk),
@@ -307,12 +307,24 @@ reductions() ->
         node(Leader) =:= node()
     ]).
 
-%% A process is part of the boot if it is starting an application or a server, or is running a boot step.
+%% A process is part of the boot if it is starting an application or a server, or is running a boot step. The
+%% processes that only wait for the end of the boot are omitted.
+is_part_of_boot(_, [{rabbit, _, _, _}]) ->
+    false;
 is_part_of_boot(Pid, Stack) ->
+    RunsBootStep = lists:keymember(rabbit, 1, Stack) andalso not has_frame(timer, tc, Stack),
     StartsApplication = process_info(Pid, initial_call) =:= {initial_call, {application_master, start_it, 4}}
         andalso not has_frame(application_master, loop_it, Stack),
-    StartsApplication orelse lists:keymember(init_it, 2, Stack) orelse
-        lists:any(fun(Module) -> lists:keymember(Module, 1, Stack) end, [rabbit, rabbit_ff_controller]).
+    RunsBootStep orelse StartsApplication orelse lists:keymember(init_it, 2, Stack) orelse
+        lists:keymember(rabbit_ff_controller, 1, Stack).
+
+%% Erlang has a permanent helper process in the same module as its file operations.
+waits_for_disk([{prim_file, Function, _, _} | _]) -> Function =/= helper_loop;
+waits_for_disk(_) -> false.
+
+%% global:sync/0 ends with a tail call, so only its caller is on the stack.
+waits_for_global(Stack) ->
+    lists:keymember(global, 1, Stack) orelse has_frame(rabbit_node_monitor, global_sync, Stack).
 
 %% raft_index returns a number that changes whenever a replica starts, or writes or applies an entry.
 raft_index() ->

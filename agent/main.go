@@ -93,7 +93,7 @@ func prepare() (d plan.Desired, cookie string, err error) {
 }
 
 // run implements `agent run`. The Scope field of the desired state selects what this container does: run a
-// RabbitMQ node (ScopeStart), a node's join job, or the reconcile job.
+// RabbitMQ node (ScopeStart), a node's join job, the reconcile job, or a repair before a rolling restart.
 func run(ctx context.Context) error {
 	d, cookie, err := prepare()
 	if err != nil {
@@ -105,7 +105,7 @@ func run(ctx context.Context) error {
 	switch d.Scope {
 	case plan.ScopeStart:
 		return node.New(d, cookie, log).Run(ctx, signalCtx.Done())
-	case plan.ScopeJoin, plan.ScopeReconcile:
+	case plan.ScopeJoin, plan.ScopeReconcile, plan.ScopeRepair:
 		return reconcile.RunJob(signalCtx, d, cookie, log)
 	default:
 		return fmt.Errorf("%s contains the scope %q, which the agent cannot run", topology.DesiredVariable, d.Scope)

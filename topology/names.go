@@ -162,6 +162,9 @@ const (
 	// LostVariable is read by the Pulumi program. If it is "1", the program continues without any data of
 	// the last deployment that it cannot find. If it finds none, it creates a new, empty cluster.
 	LostVariable = "WARREN_LOST"
+	// RestoringVariable is "1" for a deployment that is a step of `warren restore`. The Pulumi program then
+	// does not check that the cluster is whole, because a broken queue must not block the restore.
+	RestoringVariable = "WARREN_RESTORING"
 	// UpgradeVariable is read by the Pulumi program. If it is "1", the images that the stack's tags currently
 	// point to are deployed instead of the images recorded in the state.
 	UpgradeVariable = "WARREN_UPGRADE"

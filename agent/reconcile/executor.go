@@ -23,6 +23,7 @@ type RabbitMQ interface {
 	AddReplica(ctx context.Context, node string, queue rabbitmq.QueueName, member string) error
 	RemoveReplica(ctx context.Context, node string, queue rabbitmq.QueueName, member string) error
 	SetLostReplicas(ctx context.Context, node, member string, queues []rabbitmq.QueueName) error
+	RestartStopped(ctx context.Context, node string) error
 	DeleteUser(ctx context.Context, node, name string) error
 	EnableFeatureFlag(ctx context.Context, node, name string) error
 	TransferLeadership(ctx context.Context, node string, transfers []rabbitmq.Transfer) error
@@ -55,7 +56,8 @@ type Executor struct {
 func (e *Executor) Do(ctx context.Context, action plan.Action, state plan.State) error {
 	timeout := callTimeout
 	switch action.Verb {
-	case plan.StartNode, plan.BootstrapCluster, plan.StopNode, plan.StartApp, plan.StopApp, plan.ResetNode:
+	case plan.StartNode, plan.BootstrapCluster, plan.StopNode, plan.StartApp, plan.StopApp, plan.ResetNode,
+		plan.RestartProcesses:
 		timeout = bootTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -77,7 +79,13 @@ func (e *Executor) do(ctx context.Context, action plan.Action, state plan.State)
 	case plan.DrainNode:
 		return e.runTool(ctx, rabbitmq.UpgradeTool, node, "drain")
 	case plan.ReviveNode:
-		return e.runTool(ctx, rabbitmq.UpgradeTool, node, "revive")
+		if err := e.runTool(ctx, rabbitmq.UpgradeTool, node, "revive"); err != nil {
+			return err
+		}
+		// RabbitMQ's revive skips a queue whose record still names this node as the leader.
+		return e.RabbitMQ.RestartStopped(ctx, node)
+	case plan.RestartProcesses:
+		return e.RabbitMQ.RestartStopped(ctx, node)
 	case plan.StartApp:
 		return e.runTool(ctx, rabbitmq.CTL, node, "start_app")
 	case plan.StopApp:

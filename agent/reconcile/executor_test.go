@@ -55,6 +55,10 @@ func (recorder *callRecorder) SetLostReplicas(
 	return recorder.record("PUT %s lost %s %d", node, member, len(queues))
 }
 
+func (recorder *callRecorder) RestartStopped(_ context.Context, node string) error {
+	return recorder.record("restart stopped %s", node)
+}
+
 func (recorder *callRecorder) DeleteUser(_ context.Context, node, name string) error {
 	return recorder.record("DELETE %s user %s", node, name)
 }
@@ -121,7 +125,7 @@ func TestEveryActionIsOneCall(t *testing.T) {
 		{plan.Action{Verb: plan.SetDataAside, Node: rabbit1}, "", "aside"},
 		{plan.Action{Verb: plan.RestartNode, Node: rabbit1}, "", "rabbitmqctl -n rabbit@rabbit1 stop"},
 		{plan.Action{Verb: plan.DrainNode, Node: rabbit1}, "", "rabbitmq-upgrade -n rabbit@rabbit1 drain"},
-		{plan.Action{Verb: plan.ReviveNode, Node: rabbit1}, "", "rabbitmq-upgrade -n rabbit@rabbit1 revive"},
+		{plan.Action{Verb: plan.RestartProcesses, Node: rabbit1}, "", "restart stopped rabbit@rabbit1"},
 		{plan.Action{Verb: plan.StartApp, Node: rabbit1}, "", "rabbitmqctl -n rabbit@rabbit1 start_app"},
 		{plan.Action{Verb: plan.StopApp, Node: rabbit1}, "", "rabbitmqctl -n rabbit@rabbit1 stop_app"},
 		{plan.Action{Verb: plan.ForgetNode, Node: rabbit1}, "",
@@ -145,6 +149,15 @@ func TestEveryActionIsOneCall(t *testing.T) {
 		require.NoError(t, executor.Do(t.Context(), test.action, twoNodeState(test.version)))
 		assert.Equal(t, []string{test.want}, recorder.calls, test.action.String())
 	}
+}
+
+func TestReviveAlsoRestartsTheReplicasThatRabbitMQSkips(t *testing.T) {
+	recorder := &callRecorder{}
+	executor := &reconcile.Executor{RabbitMQ: recorder, Tools: recorder}
+	revive := plan.Action{Verb: plan.ReviveNode, Node: rabbit1}
+	require.NoError(t, executor.Do(t.Context(), revive, plan.State{}))
+	assert.Equal(t, []string{"rabbitmq-upgrade -n rabbit@rabbit1 revive", "restart stopped rabbit@rabbit1"},
+		recorder.calls)
 }
 
 func TestResetAlsoStopsTheErlangVM(t *testing.T) {

@@ -47,7 +47,7 @@ type job struct {
 	log      *slog.Logger
 }
 
-// RunJob runs a join job or the reconcile job, depending on desired.Scope. It expects to run as PID 1 of
+// RunJob runs a join job, the reconcile job or a repair, depending on desired.Scope. It may run as PID 1 of
 // its container, and therefore reaps child processes. It returns nil when the desired state is reached, and
 // an error if the planner refuses or the job stalls. A job keeps no state between runs, so it can be killed
 // and restarted at any time.
@@ -69,7 +69,7 @@ func RunJob(ctx context.Context, desired plan.Desired, cookie string, log *slog.
 	if desired.Scope == plan.ScopeJoin {
 		return j.join(ctx)
 	}
-	if _, err := j.converge(ctx); err != nil {
+	if _, err := j.converge(ctx); err != nil || desired.Scope == plan.ScopeRepair {
 		return err
 	}
 	log.Info("the cluster's members match the stack's nodes", "nodes", len(desired.Nodes))
@@ -78,8 +78,11 @@ func RunJob(ctx context.Context, desired plan.Desired, cookie string, log *slog.
 
 // converge runs a [Loop] until the desired state is reached, and returns the last observed state.
 func (j *job) converge(ctx context.Context) (plan.State, error) {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	history := newRestartHistory(j.observer, limitGuard{j.executor, j.rabbit.Evaluator, j.log, fail})
 	l := &Loop{
-		Observer: j.observer, Actor: j.executor, Log: j.log,
+		Observer: history, Actor: history, Log: j.log,
 		Desired:  func() plan.Desired { return j.desired },
 		OnAction: func(action plan.Action) { j.watchdog.recordStep(action.String()) },
 	}

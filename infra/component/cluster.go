@@ -182,7 +182,26 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 	c.Formed = pulumi.All(application.ID(), c.ReconcileJob.ID()).ApplyT(func(ids []any) string {
 		return string(ids[1].(pulumi.ID))
 	}).(pulumi.StringOutput)
-	return nil
+	return d.declareFinalCheck(ctx, application)
+}
+
+// declareFinalCheck makes the deployment fail if the cluster is not whole after its last step. The check runs
+// in every deployment, even if no resource changes. No output depends on it, so a broken queue does not keep
+// the outputs from being recorded.
+func (d *deployment) declareFinalCheck(ctx *pulumi.Context, lastStep *pulumi.Stash) error {
+	checked := runAfter(ctx, func() error {
+		if ctx.DryRun() || ctx.RunningWithMocks() || os.Getenv(topology.RestoringVariable) == "1" {
+			return nil
+		}
+		if err := d.Live.AwaitWhole(d.waitCtx, d.Engines, d.Topology, d.showWarning(ctx)); err != nil {
+			return d.fail(ctx, d.cluster, fmt.Errorf("%w\nThen run `pulumi up` again", err))
+		}
+		return nil
+	}, lastStep.ID())
+	// Pulumi only notices a failed dependency if a resource is waiting for it.
+	_, err := pulumi.NewStash(ctx, d.name("final-check"), &pulumi.StashArgs{Input: pulumi.Bool(true)},
+		pulumi.Parent(d.cluster), after(checked))
+	return err
 }
 
 // checkLeavingNodes fails the deployment unless the cluster demonstrably no longer needs the nodes that have

@@ -252,6 +252,13 @@ func showProgress(ctx *pulumi.Context) progress.Func {
 	}
 }
 
+// showWarning returns a function that logs a warning about the cluster.
+func (d *deployment) showWarning(ctx *pulumi.Context) progress.Func {
+	return func(text string) {
+		_ = ctx.Log.Warn(text, &pulumi.LogArgs{Resource: d.cluster}) // This must not fail the deployment.
+	}
+}
+
 // runPreflightChecks runs the preflight checks of the machines and the self-test of the image concurrently.
 // It logs a warning for each check that could not run, and for each feature that does not work with the
 // image.

@@ -70,5 +70,5 @@ func (d *deployment) lockForScaleIn(ctx *pulumi.Context) error {
 // that is down in a running container may only be pausing for a backup.
 func (a nodeArgs) isRepair(state container.ContainerState) bool {
 	observed, _ := a.Live.Observed.Node(plan.NodeName(a.node.NodeName()))
-	return state != container.StateRunning || len(a.group.Nodes) > 1 && observed.State != plan.Serving
+	return state != container.StateRunning || len(a.group.Nodes) > 1 && !observed.Serves()
 }

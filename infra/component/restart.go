@@ -50,7 +50,11 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 			}
 			guard = nodeGuard
 		}
-		if err := a.Live.AwaitSafeToStop(ctx, a.Engines, cluster, a.group, a.node, guard); err != nil {
+		warn := a.showWarning(pulumiCtx)
+		if err := a.Live.RepairBeforeStop(ctx, a.Engines, cluster, a.group, a.node); err != nil {
+			warn.Printf("the stopped replicas could not be repaired before the restart of %s: %v", a.node.Name, err)
+		}
+		if err := a.Live.AwaitSafeToStop(ctx, a.Engines, cluster, a.group, a.node, guard, warn); err != nil {
 			return err
 		}
 	}

@@ -75,6 +75,8 @@ type Stack struct {
 	progress progress.Func
 	// hasImages is true once EnsureImages has succeeded.
 	hasImages bool
+	// restoring is true if the deployments are steps of a restore.
+	restoring bool
 }
 
 // Activate sets up this process to run Pulumi on the project in dir or in a parent of dir; see

@@ -151,7 +151,7 @@ func (s *Stack) command(ctx context.Context, dir string, args []string) *exec.Cm
 		topology.AddressesVariable+"="+s.addressesFile())
 	for name, set := range map[string]bool{
 		topology.LostVariable: s.opts.Lost, topology.UpgradeVariable: s.opts.Upgrade,
-		topology.PruneVariable: s.opts.Prune,
+		topology.PruneVariable: s.opts.Prune, topology.RestoringVariable: s.restoring,
 	} {
 		if set {
 			command.Env = append(command.Env, name+"=1")

@@ -217,6 +217,7 @@ func (t *RestoreTarget) Commit(ctx context.Context, deployBy time.Time, checkpoi
 // checkpoint.
 func (t *RestoreTarget) Deploy(ctx context.Context) (checkpoint []byte, err error) {
 	t.stack.opts.Yes = true
+	t.stack.restoring = true
 	if err := t.stack.up(ctx); err != nil {
 		return nil, err
 	}

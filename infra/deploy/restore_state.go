@@ -74,6 +74,7 @@ func (t *RestoreTarget) RestoreState(
 	if err := s.importState(ctx, st); err != nil {
 		return "", err
 	}
+	s.restoring = true
 	return s.updateOutputs(ctx)
 }
 

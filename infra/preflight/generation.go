@@ -28,11 +28,14 @@ func (s *LiveState) ConfigJobGeneration(b topology.Balancer) string {
 
 // hasWork reports whether the planner finds anything to do for the desired state: an action to perform, a
 // condition to wait for, or a refusal. Waiting for leader elections and lagging replicas does not count,
-// because a busy cluster has them all the time.
+// because a busy cluster has them all the time. Waiting for a stopped replica does count.
 func (s *LiveState) hasWork(desired plan.Desired) bool {
 	decision := plan.Plan(s.Observed, desired)
+	observed := plan.NewEvaluator(s.Observed, desired)
 	decision.Waiting = slices.DeleteFunc(decision.Waiting, func(c plan.Condition) bool {
-		return c.Predicate == plan.QueueNotElecting || c.Predicate == plan.ReplicaCaughtUp
+		q, _ := observed.Queue(c.Queue)
+		r, _ := q.ReplicaOn(c.Node)
+		return c.Predicate == plan.QueueNotElecting || c.Predicate == plan.ReplicaCaughtUp && !r.Online.Is(false)
 	})
 	return !decision.Done()
 }

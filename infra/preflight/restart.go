@@ -8,6 +8,7 @@ import (
 	"warren/internal/engine"
 	"warren/internal/observe"
 	"warren/internal/plan"
+	"warren/internal/progress"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -26,10 +27,10 @@ func (s *LiveState) CheckReplace(cluster *topology.Cluster, n topology.Node) err
 //
 // group contains n and any other nodes that the deployment changes together with it. Several nodes are only
 // replaced at once if they are down. AwaitSafeToStop therefore returns an error if n is in such a group,
-// and has started serving since the deployment began. guard is described in [observe.Turn].
+// and has started serving since the deployment began. guard and warn are described in [observe.Turn].
 func (s *LiveState) AwaitSafeToStop(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, group Group, n topology.Node,
-	guard observe.Guard,
+	guard observe.Guard, warn progress.Func,
 ) error {
 	desired := Desired(cluster, "", "")
 	s.addHostChanges(cluster, &desired)
@@ -37,13 +38,13 @@ func (s *LiveState) AwaitSafeToStop(
 	self := plan.NodeName(n.NodeName())
 	err := observe.Turn{
 		Node: self, Evaluate: docker.On(n.Host).Evaluator(cluster.ContainerName(n)),
-		Action: group.Action.ForNode(self), Desired: desired, Guard: guard,
+		Action: group.Action.ForNode(self), Desired: desired, Guard: guard, Warn: warn,
 		Observe: func(ctx context.Context) (plan.State, error) {
 			current, err := observeFrom(ctx, docker, cluster, n.Name, s.Last, s.Unreachable)
 			if err != nil {
 				return plan.State{}, err
 			}
-			cameUp = len(group.Nodes) > 1 && s.node(n).State != plan.Serving && current.node(n).State == plan.Serving
+			cameUp = len(group.Nodes) > 1 && !s.node(n).Serves() && current.node(n).Serves()
 			if cameUp {
 				return plan.State{}, wait.Abort(errors.New("the node is serving"))
 			}

@@ -24,6 +24,7 @@ var errRefused = errors.New("connection refused")
 
 // fakeObservedCluster is a fake cluster that implements [RabbitMQ] and [Peers].
 type fakeObservedCluster struct {
+	nonVoters map[rabbitmq.QueueName][]string
 	// versions contains the RabbitMQ version of each node that responds, and clusterIDs contains the ID of
 	// each node's cluster. listens marks the nodes that accept clients, and vms marks the nodes whose Erlang
 	// VM is running.
@@ -186,6 +187,12 @@ func (cluster *fakeObservedCluster) QuorumGroups(
 ) (map[rabbitmq.QueueName]rabbitmq.Group, map[rabbitmq.QueueName]int, error) {
 	cluster.toolCalls++
 	return cluster.groups, nil, nil
+}
+
+func (cluster *fakeObservedCluster) NonVoters(
+	context.Context, string, map[rabbitmq.QueueName]string,
+) (map[rabbitmq.QueueName][]string, error) {
+	return cluster.nonVoters, nil
 }
 
 func (cluster *fakeObservedCluster) CountQueues(context.Context, string) (int, error) {
@@ -553,6 +560,36 @@ func TestReplicaIsLostAfterBeingMissingFromServingNode(t *testing.T) {
 	cluster.now = cluster.now.Add(lostAfter)
 	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost,
 		"a replica is not lost if its node's queues have stopped, because a restart brings them back")
+}
+
+func TestAnOfflineNonVoterDoesNotCountTowardsTheMajority(t *testing.T) {
+	cluster := threeNodes()
+	queue := quorumQueue()
+	queue.Members = []string{r1, r2}
+	cluster.queues = []rabbitmq.Queue{queue}
+	cluster.quorumStatuses = [][]rabbitmq.Replica{
+		{raftMember(r1, "leader", "voter", 9, 9), raftMember(r2, "noproc", "", -1, -1)},
+	}
+	assert.False(t, observeOnlyQueue(t, cluster.observer()).HasMajority())
+
+	cluster.nonVoters = map[rabbitmq.QueueName][]string{queue.FullName(): {r2}}
+	assert.True(t, observeOnlyQueue(t, cluster.observer()).HasMajority())
+}
+
+func TestTheAgentsProblemsAreObserved(t *testing.T) {
+	node := interpret(Probe{Agent: &peer.Status{Node: &peer.Node{
+		Impairment: peer.Impairment{StoppedVHosts: 3},
+		Problems: []peer.Problem{
+			{Kind: peer.VHostStopped, VHost: "/"},
+			{Kind: peer.ReplicaStopped, VHost: "/", Name: "orders"},
+			{Kind: peer.ReplicaStopped, Name: "rabbitmq_metadata"},
+			{Kind: peer.VMFrozen},
+		},
+	}}}).node
+
+	want := []string{`the virtual host "/"`, `the replica of "rabbitmq_metadata"`, "2 of the virtual hosts"}
+	assert.Equal(t, want, node.StoppedServices)
+	assert.False(t, node.Frozen, "the agent is about to restart the node")
 }
 
 // slowThirdNode is a cluster whose third node reports its identity after a delay.

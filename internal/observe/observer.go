@@ -42,6 +42,8 @@ type RabbitMQ interface {
 		queues []rabbitmq.QueueName) (map[rabbitmq.QueueName]rabbitmq.Group, error)
 	QuorumGroups(ctx context.Context,
 		node string) (map[rabbitmq.QueueName]rabbitmq.Group, map[rabbitmq.QueueName]int, error)
+	NonVoters(ctx context.Context, node string,
+		leaders map[rabbitmq.QueueName]string) (map[rabbitmq.QueueName][]string, error)
 	CountQueues(ctx context.Context, node string) (int, error)
 	Messages(ctx context.Context, node string) (map[rabbitmq.QueueName]int, error)
 	Consumers(ctx context.Context, node string) (map[rabbitmq.QueueName]int, error)

@@ -2,6 +2,7 @@ package observe
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -62,6 +63,7 @@ func interpret(p Probe) *probedNode {
 		if agentReport := p.Agent.Node; agentReport != nil {
 			n.HasData = plan.Known(agentReport.HasData)
 			n.FreeDisk = agentReport.FreeDisk
+			addProblems(&n, agentReport)
 			id.Version = agentReport.Version
 			if !agentReport.HasData || agentReport.ClusterID != "" {
 				n.ClusterID = plan.Known(agentReport.ClusterID)
@@ -84,6 +86,26 @@ func interpret(p Probe) *probedNode {
 		n.Alone = plan.Known(len(p.Members) == 1)
 	}
 	return &probedNode{p, n}
+}
+
+// addProblems adds the problems that a node's agent reports to the node's state.
+func addProblems(n *plan.Node, report *peer.Node) {
+	n.QueuesStopped = report.QueuesStopped
+	unnamedVHosts := report.Impairment.StoppedVHosts
+	for _, problem := range report.Problems {
+		switch {
+		case problem.Kind == peer.VMFrozen:
+			n.Frozen = problem.Obstacle != ""
+		case problem.Kind == peer.VHostStopped:
+			n.StoppedServices = append(n.StoppedServices, fmt.Sprintf("the virtual host %q", problem.VHost))
+			unnamedVHosts--
+		case problem.Kind == peer.ReplicaStopped && problem.VHost == "":
+			n.StoppedServices = append(n.StoppedServices, fmt.Sprintf("the replica of %q", problem.Name))
+		}
+	}
+	if unnamedVHosts > 0 { // The list of problems has a limited length.
+		n.StoppedServices = append(n.StoppedServices, fmt.Sprintf("%d of the virtual hosts", unnamedVHosts))
+	}
 }
 
 // probeAll probes the given nodes concurrently.

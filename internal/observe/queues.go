@@ -193,6 +193,7 @@ func (s *scan) readReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]pla
 		}
 		queues = append(queues, q)
 	}
+	s.markOfflineNonVoters(ctx, queues)
 	return queues, err
 }
 

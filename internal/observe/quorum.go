@@ -132,3 +132,32 @@ func (s *scan) toPlanGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group
 	}
 	return clearLostIfLeaderless(g)
 }
+
+// markOfflineNonVoters asks the leaders of quorum queues which of their offline replicas are not voters,
+// because a replica only reports that while it is running. The query needs a command-line tool, so it is only
+// made if the answer can change the size of a majority. A quick scan only makes it to break a tie.
+func (s *scan) markOfflineNonVoters(ctx context.Context, queues []plan.Queue) {
+	leaders := map[rabbitmq.QueueName]string{}
+	for i := range queues {
+		q := &queues[i]
+		voters := len(q.Replicas) - len(q.NonVoters())
+		online := voters - len(q.Offline())
+		if q.Type == plan.Quorum && q.Leader != "" && online/2 != voters/2 && (!s.quick || 2*online == voters) {
+			leaders[rabbitmq.QueueName(q.QueueID)] = string(q.Leader)
+		}
+	}
+	if len(leaders) == 0 {
+		return
+	}
+	nonVoters, err := s.rabbit.NonVoters(ctx, s.source, leaders)
+	if err != nil {
+		return // The replicas count as voters, which is the cautious assumption.
+	}
+	for _, q := range queues {
+		for i, r := range q.Replicas {
+			if !r.Online.Is(true) && slices.Contains(nonVoters[rabbitmq.QueueName(q.QueueID)], string(r.Node)) {
+				q.Replicas[i].Voter = plan.Known(false)
+			}
+		}
+	}
+}

@@ -23,6 +23,14 @@ func (r withToolTimeout) QuorumGroups(
 	return r.RabbitMQ.QuorumGroups(ctx, node)
 }
 
+func (r withToolTimeout) NonVoters(
+	ctx context.Context, node string, leaders map[rabbitmq.QueueName]string,
+) (map[rabbitmq.QueueName][]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, outsideToolTimeout)
+	defer cancel()
+	return r.RabbitMQ.NonVoters(ctx, node, leaders)
+}
+
 func (r withToolTimeout) Streams(
 	ctx context.Context, node string,
 ) (map[rabbitmq.QueueName][]rabbitmq.StreamReplica, error) {

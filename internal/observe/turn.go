@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"warren/internal/plan"
+	"warren/internal/progress"
 	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 )
@@ -39,6 +40,8 @@ type Turn struct {
 	// Ready checks additional conditions once the action's preconditions hold, and returns an error if the
 	// wait must continue. It may be nil.
 	Ready func(context.Context, plan.State) error
+	// Warn is called if the node is allowed to stop although its length limits could not be checked.
+	Warn progress.Func
 }
 
 // Guard excludes other commands while a [Turn] is checked. disruption.Guard implements and documents it.
@@ -125,15 +128,13 @@ func (t Turn) checkLengthLimits(ctx context.Context, state plan.State) error {
 	hasClassicQueue := slices.ContainsFunc(state.Queues, func(q plan.Queue) bool {
 		return q.Type == plan.Classic && q.Durable && q.HasReplicaOn(t.Node)
 	})
-	if !mayBeRunning || !hasClassicQueue {
+	if !mayBeRunning || state.QueuesKnown && !hasClassicQueue {
 		return nil
 	}
-	var queues []plan.QueueID
-	err := wait.WithTimeout(ctx, lengthCheckTimeout, func(ctx context.Context) error {
-		return erlang.Node("queues_over_limit", nil).Run(ctx, t.Evaluate, &queues)
-	})
-	if err != nil && !node.Running() {
-		// The node has responded neither to the observer nor to this query. Only a restart can repair it.
+	queues, err := QueuesOverLimit(ctx, t.Evaluate)
+	if err != nil && (!node.Running() || node.QueuesStopped) {
+		// The node does not work, and has not responded to this query either. Only a restart can repair it.
+		t.Warn.Printf("%s", UncheckedLimitsWarning(t.Node.Host()))
 		return ctx.Err()
 	}
 	if err != nil {
@@ -143,4 +144,19 @@ func (t Turn) checkLengthLimits(ctx context.Context, state plan.State) error {
 		return wait.AtStage(len(queues), OverLimitError(queues))
 	}
 	return nil
+}
+
+// QueuesOverLimit returns the classic queues that would drop messages if a node restarted. evaluate evaluates
+// Erlang code on that node.
+func QueuesOverLimit(ctx context.Context, evaluate erlang.Evaluator) (queues []plan.QueueID, err error) {
+	err = wait.WithTimeout(ctx, lengthCheckTimeout, func(ctx context.Context) error {
+		return erlang.Node("queues_over_limit", nil).Run(ctx, evaluate, &queues)
+	})
+	return queues, err
+}
+
+// UncheckedLimitsWarning returns the warning for a node that is stopped although [QueuesOverLimit] failed.
+func UncheckedLimitsWarning(node string) string {
+	return "The classic queues on " + node + " could not be checked, because the node does not respond. A " +
+		"queue that is over its length limit will drop its oldest messages when the node starts."
 }

@@ -54,11 +54,16 @@ func TestLengthLimitsThatCannotBeCheckedDelayATurn(t *testing.T) {
 
 func TestANodeThatIsDownOrFrozenCanBeRestarted(t *testing.T) {
 	assert.NoError(t, turnWithClassicQueue(plan.Down, "").check(t.Context()))
-	assert.NoError(t, turnWithClassicQueue(plan.StateUnknown, "").check(t.Context()))
+
+	var warning string
+	frozen := turnWithClassicQueue(plan.StateUnknown, "")
+	frozen.Warn = func(line string) { warning = line }
+	assert.NoError(t, frozen.check(t.Context()))
+	assert.Contains(t, warning, "rabbit1 could not be checked")
 }
 
 func TestANodeThatIsStillStoppingDelaysATurn(t *testing.T) {
-	state := plan.State{Nodes: []plan.Node{
+	state := plan.State{QueuesKnown: true, Nodes: []plan.Node{
 		{Name: "rabbit@rabbit1", State: plan.Serving, Stopping: true},
 		{Name: "rabbit@rabbit2", State: plan.Serving},
 		{Name: "rabbit@rabbit3", State: plan.Down},

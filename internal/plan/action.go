@@ -22,12 +22,14 @@ const (
 	StopNode Verb = "stop"
 	// RestartNode stops RabbitMQ and the Erlang VM on Node. The container is then restarted.
 	RestartNode Verb = "restart"
+	// RestartProcesses restarts the stopped virtual hosts and replicas on Node, with their existing data.
+	RestartProcesses Verb = "restart-processes"
 
 	// TransferLeadership transfers the leadership of Queue from Node to Target.
 	TransferLeadership Verb = "transfer-leadership"
 	// DrainNode puts Node into maintenance mode, which closes its listeners and transfers its leaders.
 	DrainNode Verb = "drain"
-	// ReviveNode takes Node out of maintenance mode.
+	// ReviveNode takes Node out of maintenance mode, and restarts its replicas.
 	ReviveNode Verb = "revive"
 
 	// StartApp starts RabbitMQ in the running Erlang VM of Node.

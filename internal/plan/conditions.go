@@ -53,8 +53,10 @@ func (p *planner) removeReplica(q *Queue, node NodeName) Action {
 // removeLost is like removeReplica, for a lost replica that will be restored on the same node.
 func (p *planner) removeLost(q *Queue, node NodeName) Action {
 	a := p.removeReplica(q, node)
-	a.Preconditions = append(a.Preconditions,
-		p.enforced(RuleRecordLost.forQueue(LostReplicaRecorded, node, q.QueueID))...)
+	a.Preconditions = append(a.Preconditions, p.enforced(
+		RuleRecordLost.forQueue(LostReplicaRecorded, node, q.QueueID),
+		RuleRestartFirst.forQueue(RestartCannotHelp, node, q.QueueID),
+	)...)
 	return a
 }
 
@@ -123,6 +125,18 @@ func (p *planner) restartForgotten(node NodeName) Action {
 func (p *planner) restartStopped(node NodeName) Action {
 	return Action{Verb: RestartNode, Node: node,
 		Preconditions: []Condition{requires(Stopped, node), requires(NotStopping, node)}}
+}
+
+// restartWithoutQueues restarts the container of a node whose Raft system has stopped. It does not wait for
+// the other nodes, because they may be in the same state, and may need this node in order to boot.
+func (p *planner) restartWithoutQueues(node NodeName) Action {
+	return Action{Verb: RestartNode, Node: node,
+		Preconditions: []Condition{requires(WithoutQueues, node), requires(NotStopping, node)}}
+}
+
+func (p *planner) restartProcesses(node NodeName) Action {
+	return Action{Verb: RestartProcesses, Node: node, BestEffort: true,
+		Preconditions: []Condition{requires(IsServing, node), requires(NotStopping, node)}}
 }
 
 func (p *planner) resetNode(node NodeName) Action {

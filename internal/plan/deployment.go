@@ -41,26 +41,31 @@ func (p *planner) destroy() {
 
 // orderChanges adds the actions of a deployment in this order:
 //
-//  1. Nodes that are down and have data, or are in another cluster. They are changed together, because they
-//     may need each other to start.
+//  1. Nodes that are down and have data, are in another cluster, or are running without their queues. They
+//     are changed together, because they may need each other to start.
 //  2. Nodes that are down and have lost their data, one at a time.
 //  3. Nodes that are drained, unreachable or possibly running. They are changed one at a time, because a
 //     majority may still depend on them.
 //  4. Nodes that are up, one at a time. None of them is changed while another member is missing. A node that
 //     moves to another host comes first, because the new containers of the others know only its new address.
+//     Nodes with stopped replicas or virtual hosts are next, because the cluster cannot spare the others.
 //  5. New nodes, one at a time.
 //  6. The reconcile job, followed by the deletion of the nodes that have left.
 //
 // If no node is serving or known to have data, all nodes are changed together and may form a new cluster.
 // They may not form one if mayBootstrapTwice reports that this could lead to a second cluster.
 func (p *planner) orderChanges() {
-	var all, down, emptied, notInService, moved, up, added []NodeName
+	var all, down, emptied, notInService, moved, damaged, up, added []NodeName
 	for _, want := range p.Desired.Nodes {
 		n := p.Node(want.Name)
 		all = append(all, n.Name)
 		switch {
+		case n.QueuesStopped:
+			down = append(down, n.Name)
 		case n.inService() && p.MayBeMember(n) && slices.Contains(p.Desired.MovedNodes, n.Name):
 			moved = append(moved, n.Name)
+		case n.inService() && p.MayBeMember(n) && p.HasStoppedProcesses(n):
+			damaged = append(damaged, n.Name)
 		case n.inService() && p.MayBeMember(n):
 			up = append(up, n.Name)
 		case (n.Running() || n.State == StateUnknown && n.Member.Is(true)) && p.MayBeMember(n):
@@ -73,6 +78,7 @@ func (p *planner) orderChanges() {
 			down = append(down, n.Name)
 		}
 	}
+	up = append(damaged, up...)
 	p.add(Action{Verb: CancelReconcile})
 	switch {
 	case len(moved)+len(up)+len(notInService) == 0 && !p.AnyNodeHasData():

@@ -20,6 +20,8 @@ const (
 	ScopeJoin Scope = "join"
 	// ScopeReconcile makes the cluster's members match the stack's nodes, and gives queues their replicas.
 	ScopeReconcile Scope = "reconcile"
+	// ScopeRepair restarts or rebuilds the stopped replicas of all serving nodes, and changes nothing else.
+	ScopeRepair Scope = "repair"
 	// ScopeDeployment decides how the stack's containers and volumes are changed. Its actions give the order
 	// of the rolling restart, which the Pulumi program turns into dependencies between the containers.
 	ScopeDeployment Scope = "deployment"

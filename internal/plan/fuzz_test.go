@@ -37,6 +37,7 @@ func anyGroup(t *rapid.T) plan.Group {
 			g.Replicas = append(g.Replicas, plan.Replica{
 				Node: rabbit(n), Online: maybe(t, "online", true, false), Voter: maybe(t, "voter", true, false),
 				CaughtUp: maybe(t, "caught up", true, false), Lost: rapid.Bool().Draw(t, "lost"),
+				RestartFailed: rapid.Bool().Draw(t, "restart failed"),
 			})
 		}
 	}
@@ -67,7 +68,8 @@ func anyState(t *rapid.T) plan.State {
 			HasData: maybe(t, "data", true, false), Stopping: rapid.Bool().Draw(t, "stopping"),
 			HasContainer: maybe(t, "container", true, false), Deployed: maybe(t, "deployed", true, false),
 			StackHadData: maybe(t, "had data", true, false), Cookie: maybe(t, "cookie", "cookie", "another"),
-			Owner: maybe(t, "owner", "state", "", "another"),
+			Owner:         maybe(t, "owner", "state", "", "another"),
+			QueuesStopped: rapid.IntRange(0, 9).Draw(t, "queues stopped") == 9,
 		})
 	}
 	types := []plan.QueueType{plan.Quorum, plan.Stream, plan.Classic, "x-of-a-plugin"}
@@ -89,7 +91,7 @@ func anyState(t *rapid.T) plan.State {
 func anyDesired(t *rapid.T) plan.Desired {
 	// Draw a scope, and one of five lists of node numbers as the stack's nodes.
 	d := desiredStack(rapid.SampledFrom([]plan.Scope{plan.ScopeStart, plan.ScopeStop, plan.ScopeJoin,
-		plan.ScopeReconcile, plan.ScopeDeployment}).Draw(t, "scope"),
+		plan.ScopeReconcile, plan.ScopeRepair, plan.ScopeDeployment}).Draw(t, "scope"),
 		[][]int{{1, 2, 3}, {1}, {1, 2}, {2, 4, 5}, {1, 2, 3, 4, 5}}[rapid.IntRange(0, 4).Draw(t, "stack")]...)
 	d.Self = d.Nodes[rapid.IntRange(0, len(d.Nodes)-1).Draw(t, "self")].Name
 	d.Destroy, d.StackHadData = rapid.Bool().Draw(t, "destroy"), rapid.Bool().Draw(t, "had data")

@@ -110,8 +110,9 @@ func quorum(name string, numbers ...int) plan.Queue {
 func halfDeleted(name string, numbers ...int) plan.Queue {
 	q := quorum(name, numbers...)
 	q.Leader = ""
-	for _, n := range numbers {
+	for i, n := range numbers {
 		takeOffline(q.Replicas, n)
+		q.Replicas[i].RestartFailed = true
 	}
 	return q
 }

@@ -7,6 +7,10 @@ func (p *planner) join() {
 	switch {
 	case self.Stopping:
 		p.wait(requires(NotStopping, self.Name))
+	case self.Frozen:
+		p.refuse(Refusal{Kind: NodeFrozen, Nodes: []NodeName{self.Name}})
+	case self.QueuesStopped:
+		p.recoverRaftSystem(self)
 	case self.Running() && p.InOtherCluster(self):
 		p.rejoinMainCluster(self)
 	case (self.Running() || self.State == AppStopped && p.ClusterID != "") && p.wasForgotten(self):
@@ -27,11 +31,13 @@ func (p *planner) join() {
 	case self.Unreachable:
 		p.wait(requires(Reachable, self.Name))
 	case !self.Member.Is(true):
+		p.restartProcessesOn(self) // The members may be unknown because the metadata store has stopped.
 		p.noticeMajorityLost()
 		p.wait(requires(IsMember, self.Name))
 	default:
 		p.restoreReplicas(self.Name)
 		p.removeOrphanedReplicas()
+		p.restartProcessesOn(self)
 	}
 }
 
@@ -123,12 +129,12 @@ func (p *planner) restoreReplicas(self NodeName) {
 		// The queue has no replica on this node, and is not supposed to have one.
 		case !hasReplica && !lost[q.QueueID]:
 		case p.skipIfUnhealthy(q):
-		case hasReplica && (r.Lost || !p.rules.has(RuleReplicas) && !r.Available()):
+		case hasReplica && (p.needsRebuild(q, self) || !p.rules.has(RuleReplicas) && !r.Available()):
 			toReplace = append(toReplace, q)
 		case !hasReplica && p.postponeIfUnsafe(q, self):
 		case !hasReplica:
 			p.try(p.addReplica(q, self))
-		case !r.Available():
+		case !r.Available() && !p.isAbandoned(q, self):
 			p.wait(RuleRecordLost.forQueue(ReplicaCaughtUp, self, q.QueueID))
 		}
 	}

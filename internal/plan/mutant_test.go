@@ -29,7 +29,7 @@ func TestEveryRuleIsNeeded(t *testing.T) {
 	for rule, name := range map[plan.Rule]string{
 		plan.RuleMajority: "majority", plan.RuleReplicas: "replicas", plan.RuleDurableQueues: "durable",
 		plan.RuleOneAtATime: "one at a time", plan.RuleOnlyCopy: "only copy", plan.RuleRecordLost: "record lost",
-		plan.RuleRefusal: "refusal", plan.RuleOwner: "owner",
+		plan.RuleRefusal: "refusal", plan.RuleOwner: "owner", plan.RuleRestartFirst: "restart first",
 	} {
 		t.Run(fmt.Sprintf("%d, %s", rule, name), func(t *testing.T) {
 			t.Parallel()

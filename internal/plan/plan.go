@@ -19,6 +19,8 @@ func planWith(rules ruleSet, s State, d Desired) Decision {
 		p.join()
 	case ScopeReconcile:
 		p.reconcile()
+	case ScopeRepair:
+		p.repair()
 	case ScopeDeployment:
 		p.deployment()
 	}
@@ -29,8 +31,8 @@ func planWith(rules ruleSet, s State, d Desired) Decision {
 // it is needed.
 type ruleSet uint16
 
-// allRules contains every rule. Rule r is bit r of a ruleSet, and RuleOwner is the highest-numbered rule.
-const allRules ruleSet = 1<<(RuleOwner+1) - 1
+// allRules contains every rule. Rule r is bit r of a ruleSet, and RuleRestartFirst is the last rule.
+const allRules ruleSet = 1<<(RuleRestartFirst+1) - 1
 
 func (s ruleSet) has(r Rule) bool { return s&(1<<r) != 0 }
 

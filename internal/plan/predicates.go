@@ -37,6 +37,14 @@ const (
 	// IsLeaving holds if Node is not part of the stack.
 	IsLeaving Predicate = "Leaves"
 
+	// WithoutQueues holds if a Raft system of Node has stopped.
+	WithoutQueues Predicate = "WithoutQueues"
+	// RestartSettled holds unless replicas or virtual hosts on Node have only just been restarted.
+	RestartSettled Predicate = "RestartSettled"
+	// RestartCannotHelp holds if restarting the replica of Queue on Node has failed, or is impossible because
+	// Node has no data or is not a member.
+	RestartCannotHelp Predicate = "RestartCannotHelp"
+
 	// ClusterHasMajority holds if a cluster is running with a majority of its members.
 	ClusterHasMajority Predicate = "ClusterServes"
 	// KeepsMajority holds if every Raft group keeps a majority when Node stops. If one of a group's voters is
@@ -86,7 +94,7 @@ const (
 	// serving. A node that its peers cannot reach does not count as serving.
 	DownOrOthersServe Predicate = "DownOrOthersServe"
 	// DownOrKeepsMajority holds if Node is known not to be a running member, or if every Raft group keeps a
-	// majority without it.
+	// majority without it. A node whose Raft system has stopped does not count as running.
 	DownOrKeepsMajority Predicate = "DownOrKeepsMajority"
 
 	// NoDataElsewhere holds if all other seeds (the nodes that may form a new cluster) are known to be empty,
@@ -147,6 +155,12 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 	IsNotMember:  func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Member.Is(false) },
 	IsLeaving:    func(e *Evaluator, c Condition) bool { return !e.Desired.Contains(c.Node) },
 
+	WithoutQueues:  func(e *Evaluator, c Condition) bool { return e.Node(c.Node).QueuesStopped },
+	RestartSettled: func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).RestartSettling },
+	RestartCannotHelp: queuePredicate(func(e *Evaluator, q *Queue, node NodeName) bool {
+		return !q.NeedsRestartOn(node) || e.Node(node).Member.Is(false) || e.Node(node).HasData.Is(false)
+	}),
+
 	ClusterHasMajority:   func(e *Evaluator, _ Condition) bool { return e.ClusterHasMajority("") },
 	KeepsMajority:        keepsMajority,
 	ClusterKeepsMajority: func(e *Evaluator, c Condition) bool { return e.ClusterHasMajority(c.Node) },
@@ -177,11 +191,13 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 
 	DownOrOthersServe: func(e *Evaluator, c Condition) bool {
 		n := e.Node(c.Node)
-		return !n.inService() && n.State != StateUnknown || !e.MayBeMember(n) || othersServe(e, c)
+		return !n.inService() && n.State != StateUnknown || n.QueuesStopped || !e.MayBeMember(n) ||
+			othersServe(e, c)
 	},
 	DownOrKeepsMajority: func(e *Evaluator, c Condition) bool {
 		n := e.Node(c.Node)
-		return !n.Running() && n.State != StateUnknown || !e.MayBeMember(n) || keepsMajority(e, c)
+		return !n.Running() && n.State != StateUnknown || n.QueuesStopped || !e.MayBeMember(n) ||
+			keepsMajority(e, c)
 	},
 
 	NoDataElsewhere:     noDataElsewhere,
@@ -293,7 +309,8 @@ func keepsMajority(e *Evaluator, c Condition) bool {
 // isStuck reports whether a queue has no majority even though all the nodes with its replicas are serving.
 // Waiting does not help such a queue, and a restart does not make it worse.
 func (e *Evaluator) isStuck(q *Queue) bool {
-	return e.isLeaderless(q) && !slices.ContainsFunc(q.Replicas, func(r Replica) bool {
+	lacksMajority := e.isLeaderless(q) || q.Type == Quorum && !q.HasMajority()
+	return lacksMajority && !slices.ContainsFunc(q.Replicas, func(r Replica) bool {
 		_, known := r.Online.Get()
 		return !known || e.Node(r.Node).State != Serving
 	})
@@ -394,7 +411,7 @@ func othersServe(e *Evaluator, c Condition) bool {
 func (n Node) isMissing() bool { return !n.inService() && !n.Member.Is(false) && !n.IsNew() }
 
 // inService reports whether a node is serving clients and its peers can connect to it.
-func (n Node) inService() bool { return n.State == Serving && !n.Unreachable }
+func (n Node) inService() bool { return n.Serves() && !n.Unreachable }
 
 // IsNew reports whether a node has never run, which means that it is not a known member and has no data.
 func (n Node) IsNew() bool { return !n.Member.Is(true) && n.HasData.Is(false) && !n.Running() }

@@ -12,6 +12,17 @@ import (
 // been observed to be complete.
 func (p *planner) reconcile() {
 	allServing := p.awaitMembers()
+	if len(p.Refusals) > 0 && !p.hasPendingWork() {
+		return
+	}
+	if allServing {
+		for _, n := range p.Members {
+			p.restartProcessesOn(*n)
+		}
+		if p.hasPendingWork() {
+			return
+		}
+	}
 	leaving := p.LeavingNodes()
 	if allServing && len(leaving) > 0 {
 		electing := p.awaitElections()
@@ -39,6 +50,7 @@ func (p *planner) reconcile() {
 		// after the queues have received their new replicas.
 		p.removeFirstLeavingNode(leaving, func(n Node) bool { return n.State == Down })
 		p.removeOrphanedReplicas()
+		p.removeUnrestartable()
 		p.growQueues()
 	}
 	if !p.hasPendingWork() {
@@ -66,6 +78,10 @@ func (p *planner) awaitMembers() bool {
 	for _, n := range p.Desired.Nodes {
 		node := p.Node(n.Name)
 		switch {
+		case node.Frozen:
+			p.refuse(Refusal{Kind: NodeFrozen, Nodes: []NodeName{n.Name}})
+		case node.QueuesStopped:
+			p.recoverRaftSystem(node)
 		case node.Running() && p.InOtherCluster(node) && !node.Stopping:
 			p.rejoinMainCluster(node)
 		case node.State == AppStopped && node.Member.Is(false) && p.ClusterID != "" && !node.Stopping:
@@ -142,7 +158,7 @@ func (p *planner) growQueues() {
 			continue
 		}
 		for _, r := range q.Replicas {
-			if p.Desired.Contains(r.Node) && !r.Available() {
+			if p.Desired.Contains(r.Node) && !r.Available() && !p.isAbandoned(q, r.Node) {
 				p.wait(p.enforced(RuleReplicas.forQueue(ReplicaCaughtUp, r.Node, q.QueueID))...)
 			}
 		}

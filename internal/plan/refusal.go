@@ -29,6 +29,8 @@ type Refusal struct {
 	// Survivors is parallel to Queues. For each queue that has lost its majority, it describes the replica
 	// with which the queue can continue.
 	Survivors []Survivor `json:"survivors,omitempty"`
+	// Services is a copy of [Node.StoppedServices].
+	Services []string `json:"services,omitempty"`
 	// From and To are the old and new values of the refused change, such as a RabbitMQ release series or the
 	// Pulumi state that owns a volume.
 	From string `json:"from,omitempty"`
@@ -97,7 +99,7 @@ const (
 	// RunsElsewhere means that a node is serving, but its container is not on any of the stack's hosts.
 	RunsElsewhere RefusalKind = "runs-elsewhere"
 
-	// HalfDeleted is a notice that the deletion of a queue was interrupted.
+	// HalfDeleted is a notice that no replica of a queue is running, as after an interrupted deletion.
 	HalfDeleted RefusalKind = "half-deleted"
 	// ForeignData is a notice that a node is not serving and has data from another cluster.
 	ForeignData RefusalKind = "foreign-data"
@@ -106,6 +108,26 @@ const (
 	ReplicaPostponed RefusalKind = "replica-postponed"
 	// QueueMinority is a notice that most replicas of a queue are offline.
 	QueueMinority RefusalKind = "queue-minority"
+
+	// NodeFrozen means that a node's Erlang VM does not respond. This kind and the kinds below describe damage;
+	// see [FindDamage].
+	NodeFrozen RefusalKind = "node-frozen"
+	// NodeNotServing means that a node is not known to be a serving member.
+	NodeNotServing RefusalKind = "node-not-serving"
+	// RaftSystemStopped means that a node is running without its queues.
+	RaftSystemStopped RefusalKind = "raft-system-stopped"
+	// ServicesStopped means that a node has [Node.StoppedServices].
+	ServicesStopped RefusalKind = "services-stopped"
+	// QueuesUnknown means that the queues could not be listed.
+	QueuesUnknown RefusalKind = "queues-unknown"
+	// QueueRecovering means that a queue is electing a leader, or that the state of a replica is unknown.
+	QueueRecovering RefusalKind = "queue-recovering"
+	// QueueLeaderless means that a queue has no leader with a majority.
+	QueueLeaderless RefusalKind = "queue-leaderless"
+	// ReplicaOffline means that a queue works, but that a replica is stopped or has not been restored.
+	ReplicaOffline RefusalKind = "replica-offline"
+	// ClassicQueueDown means that a durable classic queue is not running.
+	ClassicQueueDown RefusalKind = "classic-queue-down"
 )
 
 // Text returns a plain-text explanation of what was refused, why, and what to do. It is safe to print to a
@@ -171,10 +193,10 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 			r.firstNode(), QueueList(r.Queues), r.Stack, advice, r.salvageAdvice())
 	},
 	HalfDeletedOnRemoval: func(r Refusal) string {
-		return fmt.Sprintf("%s cannot leave the cluster: %s %s half deleted and %s no leader. If you meant to "+
-			"delete %s, finish the deletion:%s",
-			joinWithAnd(r.Nodes), QueueList(r.Queues), plural(len(r.Queues), "is", "are"),
-			plural(len(r.Queues), "has", "have"), plural(len(r.Queues), "it", "them"), r.deleteCommands())
+		return fmt.Sprintf("%s cannot leave the cluster: no replica of %s is running. Put the node back into "+
+			"warren:nodes and run `pulumi up`, which restarts crashed replicas. Only if you meant to delete the "+
+			"messages, finish the deletion instead:%s",
+			joinWithAnd(r.Nodes), QueueList(r.Queues), r.deleteCommands())
 	},
 	DurableQueuesOnRemoval: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: it has the only copy of %s. Warren does not move or "+
@@ -290,10 +312,10 @@ so a rolling restart cannot apply this change. Either
 			joinWithAnd(r.Nodes))
 	},
 	HalfDeleted: func(r Refusal) string {
-		return fmt.Sprintf("The deletion of %s was interrupted: its nodes are running, but none of its replicas "+
-			"is. The deployment continues without waiting for the queue. If you meant to delete it, finish the "+
-			"deletion:%s",
-			QueueList(r.Queues), r.deleteCommands())
+		return fmt.Sprintf("No replica of %s is running, although the nodes are. Either the replicas have "+
+			"crashed, or a deletion was interrupted. Warren keeps their files. Look for the cause with %s. "+
+			"Only if you meant to delete the messages, finish the deletion:%s",
+			QueueList(r.Queues), r.warren("logs"), r.deleteCommands())
 	},
 	ReplicaPostponed: func(r Refusal) string {
 		return fmt.Sprintf("%s gets its replica of %s back later, when the other replicas are healthy. The "+
@@ -304,6 +326,44 @@ so a rolling restart cannot apply this change. Either
 		return fmt.Sprintf("Most replicas of %s are offline (%s), so it accepts no messages and its replicas "+
 			"cannot be changed. The deployment continues without waiting for the queue.",
 			QueueList(r.Queues), joinWithAnd(r.Nodes))
+	},
+	NodeFrozen: func(r Refusal) string {
+		return fmt.Sprintf("The Erlang VM of %s is frozen. Restart the node, which keeps its data: "+
+			"docker restart -t 0 %s", joinWithAnd(r.Nodes), strings.Join(r.containers(r.Nodes...), " "))
+	},
+	NodeNotServing: func(r Refusal) string {
+		return fmt.Sprintf("%s is not serving clients as a member of the cluster. Run %s to see why.",
+			joinWithAnd(r.Nodes), r.warren("doctor"))
+	},
+	RaftSystemStopped: func(r Refusal) string {
+		return fmt.Sprintf("%s is running without its queues, and needs a working disk with free space "+
+			"before it can be restarted. Free some space, or repair the disk.", joinWithAnd(r.Nodes))
+	},
+	ServicesStopped: func(r Refusal) string {
+		return fmt.Sprintf("On %s, %s %s not running. Look for the cause with %s, and fix it.",
+			joinWithAnd(r.Nodes), joinWithAnd(r.Services), plural(len(r.Services), "is", "are"), r.warren("logs"))
+	},
+	QueuesUnknown: func(r Refusal) string {
+		return fmt.Sprintf("No node could list the queues. Run %s to see why.", r.warren("doctor"))
+	},
+	QueueRecovering: func(r Refusal) string {
+		return fmt.Sprintf("Some replicas of %s do not respond, or are still recovering. Wait for them, "+
+			"or check with %s whether they keep crashing.", QueueList(r.Queues), r.warren("logs"))
+	},
+	QueueLeaderless: func(r Refusal) string {
+		return fmt.Sprintf("There is no leader with a majority for %s. Warren rebuilds no replica without one, "+
+			"because a stopped replica may have the only copy of a message. Run %s for the next steps.",
+			QueueList(r.Queues), r.warren("doctor"))
+	},
+	ReplicaOffline: func(r Refusal) string {
+		return fmt.Sprintf("No replica of %s is running on %s. Look for the cause with %s. The next deployment "+
+			"tries the repair again.", QueueList(r.Queues), joinWithAnd(r.Nodes), r.warren("logs"))
+	},
+	ClassicQueueDown: func(r Refusal) string {
+		return fmt.Sprintf("The classic %s %s %s not running. Restart the node, which recovers the persistent "+
+			"messages: run %s and then %s.",
+			plural(len(r.Queues), "queue", "queues"), QueueList(r.Queues), plural(len(r.Queues), "is", "are"),
+			r.warren("stop "+r.firstNode().Host()), r.warren("start "+r.firstNode().Host()))
 	},
 }
 

@@ -4,7 +4,7 @@ package plan
 // that it protects.
 type Rule int
 
-// These are the eight rules.
+// These are the nine rules.
 const (
 	// RuleMajority protects the majority of every Raft group: every queue, every stream and the metadata
 	// store. No action leaves a group with fewer caught-up voters than a majority. If it can be avoided, no
@@ -37,4 +37,7 @@ const (
 	// refused before anything is changed. Second, a node's data is only deleted after the node has been
 	// removed from the cluster, or by an explicit destroy of the stack that created the data.
 	RuleOwner
+	// RuleRestartFirst allows a stopped replica of a quorum queue to be rebuilt, which deletes its files, only
+	// after restarting it has failed.
+	RuleRestartFirst
 )

@@ -184,7 +184,7 @@ func TestHalfDeletedQueueDoesNotAffectOthers(t *testing.T) {
 	}
 	lost := newState()
 	lost.Queues[0].Replicas[1] = plan.Replica{Node: rabbit(2), Online: plan.Known(false),
-		Voter: plan.Known(true), Lost: true}
+		Voter: plan.Known(true), Lost: true, RestartFailed: true}
 	wantNotices := []plan.RefusalKind{plan.HalfDeleted}
 	join := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 2)
 	checkScenarios(t, []scenario{

@@ -121,6 +121,18 @@ type Node struct {
 	// distribution port. The node may still be a member through connections that it opened itself, but a
 	// restarting peer cannot connect to it.
 	Unreachable bool `json:"unreachable,omitempty"`
+	// QueuesStopped is true if RabbitMQ is running, but one of its Raft systems has stopped. Only a restart of
+	// the node brings its replicas back.
+	QueuesStopped bool `json:"queuesStopped,omitempty"`
+	// Frozen is true if the node's agent has found the Erlang VM frozen, and is not going to restart it.
+	Frozen bool `json:"frozen,omitempty"`
+	// StoppedServices describes the node's stopped virtual hosts, and its stopped replicas of the metadata
+	// store and the stream coordinator.
+	StoppedServices []string `json:"stoppedServices,omitempty"`
+	// RestartAttempts counts the current job's [RestartProcesses] actions for the node. RestartSettling is true
+	// if the last attempt is too recent to judge its outcome.
+	RestartAttempts int  `json:"-"`
+	RestartSettling bool `json:"-"`
 	// Alarms lists the resource alarms in effect on the node: "memory" or "disk".
 	Alarms []string `json:"alarms,omitempty"`
 	// FreeDisk is the number of free bytes on the disk that contains the node's data, or 0 if it is unknown.
@@ -149,6 +161,9 @@ type Node struct {
 
 // Running reports whether RabbitMQ is running on the node, either serving or in maintenance mode.
 func (n Node) Running() bool { return n.State == Serving || n.State == Maintenance }
+
+// Serves reports whether the node accepts clients, and its Raft systems are running.
+func (n Node) Serves() bool { return n.State == Serving && !n.QueuesStopped }
 
 // stopped reports whether RabbitMQ is known to be neither running nor booting on the node.
 func (n Node) stopped() bool { return n.State == AppStopped || n.State == Down }
@@ -193,9 +208,11 @@ type Replica struct {
 	LogPosition int64 `json:"stored,omitempty"`
 	// Lag is the number of committed log entries that an online replica of a quorum queue is missing.
 	Lag int64 `json:"lag,omitempty"`
-	// Lost is true if the replica's data is gone: the replica is missing even though its node is serving and
+	// Lost is true if the replica has been missing for some time, even though its node is serving and
 	// has finished recovering its queues. A replica that is slow or could not be queried is not lost.
 	Lost bool `json:"lost"`
+	// RestartFailed is true if the replica is stopped although the current job has restarted it repeatedly.
+	RestartFailed bool `json:"-"`
 }
 
 // Available reports whether the replica is known to be an online, caught-up voter, and so counts towards a

@@ -48,6 +48,10 @@ var conditionTexts = map[Predicate]string{
 	IsNotMember:  "{node} is not a member of the cluster",
 	IsLeaving:    "{node} is not part of the stack",
 
+	WithoutQueues:     "{node} is running without its queues",
+	RestartSettled:    "the restarted replicas and virtual hosts on {node} have kept running for a while",
+	RestartCannotHelp: "restarting the replica of {queue} on {node} has failed",
+
 	ClusterHasMajority:   "a cluster is running with a majority of its members",
 	KeepsMajority:        "every queue and the metadata store have a majority without {node}",
 	ClusterKeepsMajority: "a majority of the members is running without {node}",
@@ -103,6 +107,8 @@ func (a Action) String() string {
 		return "stop " + node
 	case RestartNode:
 		return "restart " + node
+	case RestartProcesses:
+		return "restart the stopped replicas and virtual hosts on " + node
 	case TransferLeadership:
 		return fmt.Sprintf("make %s the leader of %s instead of %s", a.Target, a.Queue, node)
 	case DrainNode:

@@ -19,6 +19,29 @@ func (c *Client) Evaluator(node string) erlang.Evaluator {
 	}
 }
 
+// NonVoters returns the nodes whose replicas are not voters, according to the leader of each given quorum
+// queue. leaders maps the queues to the nodes of their leaders. A leader that does not respond is omitted.
+func (c *Client) NonVoters(
+	ctx context.Context, node string, leaders map[QueueName]string,
+) (map[QueueName][]string, error) {
+	var argument []map[string]string
+	for queue, leader := range leaders {
+		argument = append(argument, replicaArgument(queue, leader))
+	}
+	var replicas []struct {
+		QueueName
+		Node string
+	}
+	if err := c.call(ctx, node, "non_voters", argument, &replicas); err != nil {
+		return nil, err
+	}
+	nonVoters := map[QueueName][]string{}
+	for _, r := range replicas {
+		nonVoters[r.QueueName] = append(nonVoters[r.QueueName], r.Node)
+	}
+	return nonVoters, nil
+}
+
 // QuorumGroups returns the replicas of all quorum queues, and the message counts of queues of all types. It
 // works in every release series. A node without a replica of a queue appears in that queue's group as a
 // replica that is not running.

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+
+	"warren/internal/rabbitmq/erlang"
 )
 
 // AddReplica adds a replica of a quorum queue on the node named by member. The request is sent to node. The
@@ -37,6 +39,12 @@ func (c *Client) ChangeReplica(
 		function = "add_replica"
 	}
 	return c.call(ctx, node, function, replicaArgument(queue, member), nil)
+}
+
+// RestartStopped tries once to restart each stopped virtual host and replica on a node. It returns no error
+// for those that do not start, so the caller must observe the outcome.
+func (c *Client) RestartStopped(ctx context.Context, node string) error {
+	return erlang.Repair("restart_stopped", nil).Run(ctx, c.Evaluator(node), nil)
 }
 
 // Transfer describes a leadership transfer for a quorum queue.

@@ -165,3 +165,9 @@ func (fakeBroker) Alarms(context.Context, string) (map[string][]string, error) {
 func (fakeBroker) CountQueues(context.Context, string) (int, error)            { return 0, nil }
 func (fakeBroker) Messages(context.Context, string) (countsByQueue, error)     { return nil, nil }
 func (fakeBroker) Consumers(context.Context, string) (countsByQueue, error)    { return nil, nil }
+
+func (b fakeBroker) NonVoters(
+	context.Context, string, map[rabbitmq.QueueName]string,
+) (map[rabbitmq.QueueName][]string, error) {
+	return map[rabbitmq.QueueName][]string{}, nil
+}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -125,6 +126,7 @@ func (m Maintenance) awaitSafeToStop(
 	turn := observe.Turn{
 		Node: self, Evaluate: m.Cluster.DockerOn(node.Host).Evaluator(node.Container), Guard: guard,
 		Action: plan.StopForMaintenance(self), Desired: m.Cluster.Desired(), Observe: observeImpact,
+		Warn: m.Progress,
 	}
 	m.Progress.Printf("Waiting until the cluster can spare %s.", node.Name)
 	err := turn.Await(ctx)
@@ -192,11 +194,19 @@ func formatQueues(queues []plan.QueueID) string {
 func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (StopResult, error) {
 	c := m.Cluster
 	// Restarting a cluster that is down is a repair, which does not wait for other commands.
-	if m.majorityServes(ctx) {
+	isServing := m.majorityServes(ctx)
+	if isServing {
 		if err := m.lock(ctx, "--all"); err != nil {
 			return StopResult{}, fmt.Errorf("no node was stopped: %w", err)
 		}
 		defer c.DisruptionLock().Release()
+	}
+	if err := m.checkLengthLimits(ctx); err != nil {
+		if isServing {
+			return StopResult{}, fmt.Errorf("no node was stopped: %w", err)
+		}
+		// Without a majority, it may be impossible to consume the messages or to change a policy.
+		m.Progress.Printf("Warning: %v.", err)
 	}
 	result := StopResult{SilencedUntil: m.silence(ctx, clusterSilenceComment, silence, allAlerts())}
 	m.Progress.Printf("Stopping all nodes.")
@@ -221,6 +231,33 @@ func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (StopRe
 		}
 		return m.stopContainer(ctx, node)
 	})
+}
+
+// checkLengthLimits returns an [observe.OverLimitError] if a restart of the running nodes would drop
+// messages. It prints a warning for each running node that cannot be checked.
+func (m Maintenance) checkLengthLimits(ctx context.Context) error {
+	var mu sync.Mutex
+	var overLimit observe.OverLimitError
+	var queries sync.WaitGroup
+	for _, node := range m.Cluster.Nodes() {
+		queries.Go(func() {
+			if state, err := m.Cluster.State(ctx, node.Container); err == nil && state != container.StateRunning {
+				return
+			}
+			queues, err := observe.QueuesOverLimit(ctx, m.Cluster.DockerOn(node.Host).Evaluator(node.Container))
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil && ctx.Err() == nil {
+				m.Progress.Printf("%s", observe.UncheckedLimitsWarning(node.Name))
+			}
+			overLimit = append(overLimit, queues...)
+		})
+	}
+	queries.Wait()
+	if len(overLimit) > 0 {
+		return overLimit
+	}
+	return nil
 }
 
 // majorityServes reports whether more than half of the nodes accept clients.

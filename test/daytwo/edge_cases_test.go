@@ -135,7 +135,15 @@ func testHalfDeletedQueue(t *testing.T, s *sharedStack) {
 	minReplicas := livetest.TrackMinimum(t, memberCounter(s.c, "intact"))
 	underTraffic(t, s.c, "a queue is half deleted", maxRestartGap, func() {
 		s.changeHeartbeat()
-		s.MustUp()
+		before := s.NodeIDs()
+		// RabbitMQ may recreate the replicas when the nodes start. Otherwise the deployment fails at its end.
+		if _, err := s.Up(t.Context()); err != nil {
+			assert.ErrorContains(t, err, "the cluster is not whole")
+			assert.ErrorContains(t, err, name)
+		}
+		for _, id := range s.NodeIDs() {
+			assert.NotContains(t, before, id)
+		}
 	})
 	assert.Equal(t, 3, minReplicas(), "minimum number of replicas of the intact queue")
 	requireReplicas(t, s.c, 3, "intact")

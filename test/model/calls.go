@@ -32,6 +32,8 @@ func (w *world) call(a plan.Action, want stackConfig) error {
 		return n.ifRunning(func() { w.drain(n) })
 	case plan.ReviveNode:
 		return n.ifRunning(func() { n.container.maintenance = false })
+	case plan.RestartProcesses:
+		return n.ifRunning(n.restartReplicas)
 	case plan.StartApp:
 		if !n.container.vmRunning || n.container.appRunning {
 			return errUnavailable
@@ -112,6 +114,15 @@ func (n *node) ifRunning(do func()) error {
 	}
 	do()
 	return nil
+}
+
+// restartReplicas restarts the node's stopped replicas. That fails for a replica that has lost its data.
+func (n *node) restartReplicas() {
+	for _, q := range n.volume.cluster.queues {
+		if r := q.replicaOn(n); r != nil {
+			r.crashedIn, r.restartFailed = nil, !r.hasData(q)
+		}
+	}
 }
 
 // drain closes a node's listeners and transfers its leaders.

@@ -187,7 +187,7 @@ func (w *simulation) injectFault() {
 	// kind selects one of the cases below. If the chosen fault does not apply to the node, nothing happens. A
 	// hanging call is a request that has not taken effect yet, but still may. While there is one, kinds 0 to 2
 	// make it take effect instead.
-	kind := w.pick("fault", 10)
+	kind := w.pick("fault", 11)
 	switch {
 	case len(w.hanging) > 0 && kind < 3:
 		h := w.hanging[0]
@@ -222,6 +222,8 @@ func (w *simulation) injectFault() {
 		w.halfDelete()
 	case kind == 8 && n.container != nil:
 		w.loseReplica(n)
+	case kind == 10 && n.up():
+		w.crashReplicas(n)
 	case kind == 9 && n.container != nil && n.container.up && !n.container.stopRequested:
 		w.logf("operator: docker stop %s", shortName(n.name))
 		w.stopContainer(n, false)
@@ -257,6 +259,22 @@ func (w *simulation) halfDelete() {
 		}
 	}
 	w.logf("the deletion of %s is interrupted", q.id.Name)
+}
+
+// crashReplicas stops the replica of a random quorum queue on a node, or all replicas of that queue.
+func (w *simulation) crashReplicas(n *node) {
+	queues := n.volume.cluster.queues
+	if len(queues) == 0 {
+		return
+	}
+	q := queues[w.pick("queue", len(queues))]
+	all := w.pick("all replicas", 4) == 3
+	for _, r := range q.replicas {
+		if q.kind == plan.Quorum && r.online(q) && (all || r.node == n) {
+			r.crashedIn, r.crashedAt = r.node.container, r.node.container.generation
+			w.logf("the replica of %s on %s crashes", q.id.Name, shortName(r.node.name))
+		}
+	}
 }
 
 // loseReplica deletes the data of one replica while its node keeps running.

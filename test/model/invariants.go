@@ -140,6 +140,10 @@ func (w *simulation) checkReplicaRemoval(main *cluster, a plan.Action, n *node, 
 	r := q.replicaOn(n)
 	lost := !r.hasData(q)
 	member := main.has(n)
+	if member && l.want.has(n) && !lost && r.crashed() {
+		w.violatef(plan.RuleRestartFirst, "the replica of %s on %s is removed although a restart would repair it",
+			q.id.Name, n.name)
+	}
 	if member && l.want.has(n) && !lost {
 		w.violatef(plan.RuleReplicas, "the replica of %s on %s is removed although it is needed", q.id.Name, n.name)
 	}

@@ -267,6 +267,8 @@ type deployment struct {
 	// joins and reconcile are the jobs that the current action has started.
 	joins     []*loop
 	reconcile *loop
+	// repair is the repair that the current action has started, if any.
+	repair *loop
 	// failure describes why the deployment failed. It is empty if it has not failed.
 	failure string
 }
@@ -306,7 +308,7 @@ func (w *simulation) stepDeployment() {
 		d.pending = d.pending[1:]
 		d.action = &a
 		d.changed = map[*node]bool{}
-		d.joins, d.reconcile = nil, nil
+		d.joins, d.reconcile, d.repair = nil, nil, nil
 		if d.isRefusedDeployment() {
 			w.violatef(plan.RuleRefusal, "%s is refused (%s) but runs an action: %s", d.name,
 				joinKinds(d.last.Refusals),
@@ -359,7 +361,7 @@ func (w *simulation) changeNodes(d *deployment, a plan.Action) {
 			w.startJoinJob(d, n)
 			continue
 		}
-		if w.failIfUnmet(d, a.ForNode(name)) {
+		if w.repairBeforeStop(d, a.ForNode(name), n) || w.failIfUnmet(d, a.ForNode(name)) {
 			return
 		}
 		if n.container != nil && n.container.up {
@@ -396,6 +398,19 @@ func (w *simulation) changeNodes(d *deployment, a plan.Action) {
 		}
 	}
 	d.action = nil
+}
+
+// repairBeforeStop advances the repair of the replicas without which the cluster cannot spare node n. It
+// reports whether that repair is in progress.
+func (w *simulation) repairBeforeStop(d *deployment, a plan.Action, n *node) bool {
+	if d.repair == nil && n.serving() && len(a.Unmet(w.observe(d.want, d.desired), d.desired)) > 0 {
+		d.repair = w.newLoop(plan.ScopeRepair, nil, d.want)
+	}
+	if d.repair == nil || d.repair.state != running || d.repair.steps > quiesceSteps {
+		return false
+	}
+	w.advance(d.repair)
+	return true
 }
 
 // failIfUnmet fails the deployment if a precondition of its action no longer holds, and reports whether it

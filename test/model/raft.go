@@ -36,7 +36,12 @@ func (r *replica) hasData(q *queue) bool {
 }
 
 // online reports whether the replica is participating in its Raft group.
-func (r *replica) online(q *queue) bool { return r.node.up() && r.hasData(q) }
+func (r *replica) online(q *queue) bool { return r.node.up() && r.hasData(q) && !r.crashed() }
+
+// crashed reports whether the replica's process has crashed, and has not been restarted since.
+func (r *replica) crashed() bool {
+	return r.crashedIn != nil && r.crashedIn == r.node.container && r.crashedAt == r.crashedIn.generation
+}
 
 // log returns the replica's Raft log.
 func (r *replica) log(q *queue) []entry {

@@ -358,7 +358,7 @@ func (w *simulation) justified(r plan.Refusal, want stackConfig) bool {
 	case plan.DurableQueuesOnRemoval, plan.DurableQueuesOnDownNode:
 		q := main.queue(r.Queues[0])
 		return !want.has(n) && q != nil && !q.replicated() && !q.exclusive && q.replicas[0].node == n
-	case plan.QueueMinorityOnRemoval, plan.QueueMinorityOnRejoin:
+	case plan.QueueMinorityOnRemoval, plan.QueueMinorityOnRejoin, plan.HalfDeletedOnRemoval:
 		return !main.queue(r.Queues[0]).hasLeader()
 	case plan.ClusterMinority:
 		return !main.hasMajority(nil)
@@ -395,8 +395,7 @@ func (w *simulation) justified(r plan.Refusal, want stackConfig) bool {
 		agentIsUp := n.container != nil && n.container.up
 		return !n.serving() && (n.hasData() || !agentIsUp)
 	default:
-		// No other refusal can be justified. That includes those about half-deleted queues, which heal has
-		// removed.
+		// No other refusal can be justified.
 		return false
 	}
 }
@@ -472,6 +471,9 @@ func (w *simulation) resolveRefusal(r plan.Refusal) {
 			switch n := w.node(name); {
 			case n.container == nil:
 				w.keepMembers()
+			case n.up():
+				n.restartReplicas()
+				w.changes++
 			case !n.container.up:
 				w.startAgent(n)
 			case n.container.vmRunning && !n.container.appRunning && !n.container.booting:

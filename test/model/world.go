@@ -98,6 +98,12 @@ type entry struct{ term, message int }
 type replica struct {
 	node  *node
 	voter bool
+	// crashedIn is the container in which the replica has crashed, and crashedAt is that container's generation
+	// at the time. The replica keeps its data, and runs again when it or its node is restarted.
+	crashedIn *container
+	crashedAt int
+	// restartFailed is true if the replica was restarted after it had lost its data.
+	restartFailed bool
 }
 
 // queue is a queue or a stream. A classic queue has a single replica, and keeps its messages in the stored

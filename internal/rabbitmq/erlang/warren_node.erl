@@ -4,11 +4,11 @@
 
 -export([app_state/1, in_maintenance/1, report/1, max_message_size/1, set_address/1, forget_certificates/1,
          queues_over_limit/1, quorum_groups/1, streams/1, add_replica/1, remove_replica/1, transfer_leadership/1,
-         write_missing_plugins/1, self_test/1]).
+         crashed_queues/1, non_voters/1, write_missing_plugins/1, self_test/1]).
 
 %% These modules and functions only exist in some series, so the self-test does not require them.
 -series_specific([{ra, key_metrics, 1}, {rabbit_quorum_queue, add_member, 4}, {rabbit_quorum_queue, add_member, 5},
-                  rabbit_prelaunch, rabbit_prelaunch_conf]).
+                  {ra, members_info, 2}, rabbit_prelaunch, rabbit_prelaunch_conf]).
 
 %% The timeouts for a call to another node and for adding a replica, in milliseconds.
 -define(CALL_TIMEOUT, 10000).
@@ -16,6 +16,8 @@
 %% The number of concurrent leadership transfers. Each transfer is an election, during which its queue is
 %% unavailable. More concurrency makes each transfer slower.
 -define(CONCURRENT_TRANSFERS, 32).
+%% The time after which a leadership transfer counts as stuck, in milliseconds.
+-define(TRANSFER_TIMEOUT, 2000).
 
 %%% The node
 
@@ -119,6 +121,38 @@ exceeds_limit(Queue) ->
     Exceeds(Messages, <<"max-length">>) orelse Exceeds(Bytes, <<"max-length-bytes">>).
 
 %%% Observing replicas
+
+%% crashed_queues returns the classic queues whose process is gone although their node is running. It fails if
+%% a running node does not respond.
+crashed_queues(_) ->
+    Queues = queues(rabbit_classic_queue),
+    lists:append([crashed_on(Node, [Queue || Queue <- Queues, amqqueue:qnode(Queue) =:= Node])
+                  || Node <- rabbit_nodes:all_running()]).
+
+crashed_on(Node, Queues) ->
+    Pids = [amqqueue:get_pid(Queue) || Queue <- Queues],
+    Alive = erpc:call(Node, lists, map, [fun erlang:is_process_alive/1, Pids], ?CALL_TIMEOUT),
+    [name(Queue) || {Queue, false} <- lists:zip(Queues, Alive)].
+
+%% non_voters asks the given leaders of quorum queues for the members that do not vote. It skips the leaders
+%% that have not responded within CALL_TIMEOUT in total.
+non_voters(Leaders) ->
+    Deadline = erlang:monotonic_time(millisecond) + ?CALL_TIMEOUT,
+    [Leader#{<<"node">> => Node}
+     || is_exported(ra, members_info, 2),
+        Leader <- Leaders,
+        {{_, Node}, #{voter_status := #{membership := Membership}}} <- members_info(Leader, Deadline),
+        Membership =:= promotable orelse Membership =:= non_voter].
+
+members_info(#{<<"node">> := Node} = Leader, Deadline) ->
+    try
+        {Name, _} = amqqueue:get_pid(lookup(Leader)),
+        Timeout = max(0, Deadline - erlang:monotonic_time(millisecond)),
+        {ok, Members, _} = ra:members_info({local, {Name, binary_to_atom(Node)}}, Timeout),
+        maps:to_list(Members)
+    catch
+        _:_ -> []
+    end.
 
 %% quorum_groups queries the replicas of all quorum queues on all running nodes twice. Nodes that do not
 %% respond in time are omitted. Each node's result contains one list for each of Ra's metrics, in the order
@@ -241,13 +275,36 @@ transfer_leadership(Replicas) ->
 run_transfers([], 0) ->
     [];
 run_transfers([#{<<"node">> := To} = Replica | Rest], Running) when Running < ?CONCURRENT_TRANSFERS ->
-    spawn_monitor(fun() -> exit({answer, transfer(lookup(Replica), binary_to_atom(To), 100)}) end),
+    spawn_monitor(fun() -> exit({answer, guarded_transfer(lookup(Replica), binary_to_atom(To))}) end),
     run_transfers(Rest, Running + 1);
 run_transfers(Rest, Running) ->
     receive
         {'DOWN', _, process, _, Outcome} -> [Outcome | run_transfers(Rest, Running - 1)]
     after ?CALL_TIMEOUT ->
         [late]
+    end.
+
+%% Ra does not check that the target of a transfer is running. The leader stops accepting commands, and waits
+%% for the target's election for 30 seconds (the state await_condition of ra_server). guarded_transfer
+%% therefore checks the target first. If the target stops after that, it makes the leader call the election.
+guarded_transfer(Queue, To) ->
+    {ok, _, {Name, _} = Leader} = ra:members(amqqueue:get_pid(Queue)),
+    case is_pid(rpc:call(To, erlang, whereis, [Name], ?TRANSFER_TIMEOUT)) of
+        true ->
+            {_, Monitor} = spawn_monitor(fun() -> exit(transfer(Queue, To, 100)) end),
+            await_transfer(Monitor, Leader);
+        false ->
+            {error, target_not_running}
+    end.
+
+%% RabbitMQ's transfer does not return before the queue has a leader again.
+await_transfer(Monitor, Leader) ->
+    receive
+        {'DOWN', Monitor, process, _, Answer} -> Answer
+    after ?TRANSFER_TIMEOUT ->
+        _ = ra_server_proc:ping(Leader, ?TRANSFER_TIMEOUT) =:= {pong, await_condition} andalso
+            ra:trigger_election(Leader),
+        await_transfer(Monitor, Leader)
     end.
 
 %% While messages are flowing, the target may be missing the latest entries. The transfer is then retried,
@@ -298,6 +355,7 @@ self_test(#{quorum := #{<<"name">> := QuorumName} = Quorum, stream := #{<<"name"
     ]),
     true = rejects_when_full(lookup(Limited)),
     [] = queues_over_limit(null),
+    [] = crashed_queues(null),
     {ok, 0} = rabbit_amqqueue:delete(lookup(Limited), false, false, <<"warren">>),
     #{queues := [#{name := QuorumName}], first := [#{commit_index := [First]}], second := [Second]} =
         quorum_groups(null),
@@ -310,4 +368,5 @@ self_test(#{quorum := #{<<"name">> := QuorumName} = Quorum, stream := #{<<"name"
     {error, last_node} = try_to_remove(Replica(Quorum)),
     true = IsAnswer(try_to_add(Replica(Stream))),
     true = IsAnswer(try_to_remove(Stream#{<<"node">> => <<"rabbit@absent">>})),
-    {_, already_leader} = transfer(lookup(Quorum), Self, 0).
+    [] = non_voters([Replica(Quorum)]),
+    {_, already_leader} = guarded_transfer(lookup(Quorum), Self).

@@ -1,0 +1,177 @@
+package preflight
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/client"
+
+	"warren/internal/engine"
+	"warren/internal/plan"
+	"warren/internal/progress"
+	"warren/internal/rabbitmq/erlang"
+	"warren/internal/wait"
+	"warren/topology"
+)
+
+const (
+	// damageTimeout is how long damage must last, without becoming less, before it fails a deployment.
+	damageTimeout = 30 * time.Second
+	// recoveryTimeout replaces damageTimeout while a node or a replica may be starting.
+	recoveryTimeout = 3 * time.Minute
+	// damagePollInterval is the pause between two observations of a damaged cluster.
+	damagePollInterval = 2 * time.Second
+)
+
+// RepairBeforeStop repairs the replicas of the other nodes if the cluster cannot spare node n without them.
+// The join jobs of those nodes would do the same, but only run after n has been replaced. The repair runs in
+// the container of n, so it cannot outlast that container.
+func (s *LiveState) RepairBeforeStop(
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, group Group, n topology.Node,
+) error {
+	self := plan.NodeName(n.NodeName())
+	desired := plan.Desired{Scope: plan.ScopeRepair, Stack: cluster.Stack, Nodes: Nodes(cluster.Nodes)}
+	if _, moves := s.MovesFrom(n); moves || !s.node(n).Serves() || !s.hasWork(desired) {
+		return nil
+	}
+	current, err := observeFrom(ctx, docker, cluster, n.Name, s.Last, s.Unreachable)
+	if err != nil {
+		return err
+	}
+	unmet := group.Action.ForNode(self).Unmet(current.Observed, Desired(cluster, "", ""))
+	if len(unmet) == 0 || !current.Observed.QueuesKnown || !current.hasWork(desired) {
+		return nil
+	}
+	text, err := json.Marshal(desired)
+	if err != nil {
+		return err
+	}
+	result, err := docker.On(n.Host).ExecWith(ctx, cluster.ContainerName(n), client.ExecCreateOptions{
+		User: "rabbitmq",
+		Env:  []string{"HOME=" + topology.DataPath, topology.DesiredVariable + "=" + string(text)},
+		Cmd:  []string{topology.AgentPath, "run"},
+	})
+	if err == nil && result.ExitCode != 0 {
+		return fmt.Errorf("exit status %d: %s", result.ExitCode, strings.TrimSpace(result.Stderr))
+	}
+	return err
+}
+
+// AwaitWhole returns an error that describes the cluster's damage, unless there is none or it soon ends. It
+// ignores nodes on unreachable hosts, and calls warn for each node that someone has stopped deliberately.
+func (s *LiveState) AwaitWhole(
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, warn progress.Func,
+) error {
+	var stopped []string
+	err := awaitNoDamage(ctx, func() ([]plan.Refusal, error) {
+		current, err := Observe(ctx, docker, cluster, s.Last, s.Unreachable...)
+		if err != nil {
+			return nil, err
+		}
+		desired := Desired(cluster, "", "")
+		s.addHostChanges(cluster, &desired)
+		stopped = nil
+		for _, n := range cluster.Nodes {
+			// A backup or `warren stop` may have been waiting for the deployment to release the lock.
+			exitedCleanly := current.Containers[ObjectKey{n.Host, cluster.ContainerName(n)}].Succeeded
+			if current.node(n).Stopping || exitedCleanly {
+				stopped = append(stopped, n.Name)
+				desired.Unreachable = append(desired.Unreachable, plan.NodeName(n.NodeName()))
+			}
+		}
+		if err := current.markCrashedQueues(ctx, docker, cluster); err != nil {
+			return nil, fmt.Errorf("checking the classic queues: %w", err)
+		}
+		return plan.FindDamage(current.Observed, desired), nil
+	})
+	for _, name := range stopped {
+		warn.Printf("%s has been stopped by another command, so its queues were not checked", name)
+	}
+	return err
+}
+
+// markCrashedQueues clears the leader of each durable classic queue whose process is gone. The management API
+// can list such a queue as running.
+func (s *LiveState) markCrashedQueues(
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster,
+) error {
+	queues := s.Observed.Queues
+	source := slices.IndexFunc(cluster.Nodes, func(n topology.Node) bool {
+		return s.node(n).Serves() && !s.IsUnreachable(n.Host)
+	})
+	isDurableClassic := func(q plan.Queue) bool { return q.Type == plan.Classic && q.Durable && !q.Exclusive }
+	if source < 0 || !slices.ContainsFunc(queues, isDurableClassic) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
+	defer cancel()
+	n := cluster.Nodes[source]
+	var crashed []plan.QueueID
+	evaluate := docker.On(n.Host).Evaluator(cluster.ContainerName(n))
+	if err := erlang.Node("crashed_queues", nil).Run(ctx, evaluate, &crashed); err != nil {
+		return err
+	}
+	for i := range queues {
+		if slices.Contains(crashed, queues[i].QueueID) {
+			queues[i].Leader = ""
+		}
+	}
+	return nil
+}
+
+// awaitNoDamage calls find until the nodes are undamaged, and every queue has been undamaged or absent at
+// least once. It does not require that of all queues at the same time, because applications may keep
+// declaring and deleting queues.
+func awaitNoDamage(ctx context.Context, find func() ([]plan.Refusal, error)) error {
+	// suspects contains the queues that have been damaged in every observation. It is nil until the queues
+	// have been listed.
+	var suspects map[plan.QueueID]bool
+	lastProgress := time.Now()
+	for {
+		waited := time.Since(lastProgress)
+		damage, err := find()
+		if err == nil && !hasKind(damage, plan.QueuesUnknown) {
+			damage = slices.DeleteFunc(damage, func(r plan.Refusal) bool {
+				return suspects != nil && len(r.Queues) > 0 && !suspects[r.Queues[0]]
+			})
+			if len(damage) == 0 {
+				return nil
+			}
+			remaining := damagedQueues(damage)
+			if suspects == nil || len(remaining) < len(suspects) {
+				lastProgress, waited = time.Now(), 0
+			}
+			suspects = remaining
+		}
+
+		mayRecover := hasKind(damage, plan.QueuesUnknown, plan.NodeNotServing, plan.QueueRecovering)
+		switch {
+		case err != nil && waited >= recoveryTimeout:
+			return fmt.Errorf("the cluster could not be checked after the deployment: %w", err)
+		case err == nil && (waited >= recoveryTimeout || waited >= damageTimeout && !mayRecover):
+			return fmt.Errorf("the settings and definitions have been applied, but the cluster is not whole:\n- %s",
+				strings.Join(plan.DescribeDamage(damage), "\n- "))
+		}
+		if err := wait.Sleep(ctx, damagePollInterval); err != nil {
+			return err
+		}
+	}
+}
+
+func hasKind(damage []plan.Refusal, kinds ...plan.RefusalKind) bool {
+	return slices.ContainsFunc(damage, func(r plan.Refusal) bool { return slices.Contains(kinds, r.Kind) })
+}
+
+func damagedQueues(damage []plan.Refusal) map[plan.QueueID]bool {
+	queues := map[plan.QueueID]bool{}
+	for _, r := range damage {
+		for _, id := range r.Queues {
+			queues[id] = true
+		}
+	}
+	return queues
+}

@@ -1,0 +1,53 @@
+package preflight
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"warren/internal/plan"
+)
+
+func TestOnlyLastingDamageFailsADeployment(t *testing.T) {
+	damage := func(kind plan.RefusalKind, queue string) ([]plan.Refusal, error) {
+		return []plan.Refusal{{Kind: kind, Queues: []plan.QueueID{{VHost: "/", Name: queue}}}}, nil
+	}
+	for name, test := range map[string]struct {
+		find    func(elapsed time.Duration) ([]plan.Refusal, error)
+		wantErr string
+	}{
+		"queues come and go": {find: func(elapsed time.Duration) ([]plan.Refusal, error) {
+			return damage(plan.HalfDeleted, elapsed.String())
+		}},
+		"a replica recovers slowly": {find: func(elapsed time.Duration) ([]plan.Refusal, error) {
+			if elapsed > 2*damageTimeout {
+				return nil, nil
+			}
+			return damage(plan.QueueRecovering, "orders")
+		}},
+		"a listing fails once": {wantErr: "orders", find: func(elapsed time.Duration) ([]plan.Refusal, error) {
+			if elapsed == damagePollInterval {
+				return []plan.Refusal{{Kind: plan.QueuesUnknown}}, nil
+			}
+			return damage(plan.QueueLeaderless, "orders")
+		}},
+		"nothing is known": {wantErr: "could not be checked", find: func(time.Duration) ([]plan.Refusal, error) {
+			return nil, errors.New("no response")
+		}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			start := time.Now()
+			err := awaitNoDamage(t.Context(), func() ([]plan.Refusal, error) {
+				return test.find(time.Since(start))
+			})
+			if test.wantErr == "" {
+				assert.NoError(t, err, name)
+			} else {
+				assert.ErrorContains(t, err, test.wantErr, name)
+			}
+		})
+	}
+}

@@ -165,6 +165,10 @@ const (
 	// RestoringVariable is "1" for a deployment that is a step of `warren restore`. The Pulumi program then
 	// does not check that the cluster is whole, because a broken queue must not block the restore.
 	RestoringVariable = "WARREN_RESTORING"
+	// DamageVariable names a file. If the cluster is not whole after a deployment, the Pulumi program writes
+	// its error to that file instead of failing. Pulumi then deletes what has left the stack, and
+	// `warren up` fails afterwards.
+	DamageVariable = "WARREN_DAMAGE_FILE"
 	// UpgradeVariable is read by the Pulumi program. If it is "1", the images that the stack's tags currently
 	// point to are deployed instead of the images recorded in the state.
 	UpgradeVariable = "WARREN_UPGRADE"

@@ -36,8 +36,8 @@ type inspection struct {
 
 	// Expired is true if the report is older than inspectionLifetime.
 	Expired bool `json:"-"`
-	// LacksData is true if the node had no data for one of its replicas when they were last inspected.
-	LacksData bool `json:"-"`
+	// WithoutData lists the replicas for which the node had no data when they were last inspected.
+	WithoutData []peer.Queue `json:"-"`
 	// WrittenAt is the time at which the node wrote the report.
 	WrittenAt time.Time `json:"-"`
 }
@@ -87,11 +87,19 @@ func (t *inspectionTracker) add(next inspection) {
 			p.Obstacle = "the node was drained, and `rabbitmq-upgrade revive` has not cleared its maintenance flag"
 		}
 		p.Sightings = countSightings(previous[p.key()], *p)
+		delete(previous, p.key())
 	}
 
-	next.LacksData = t.last.LacksData
+	next.WithoutData = t.last.WithoutData
 	if next.complete() {
-		next.LacksData = slices.ContainsFunc(next.Problems, func(p problem) bool { return p.NoData && p.confirmed() })
+		next.WithoutData = next.queues(func(p problem) bool { return p.NoData && p.confirmed() })
+		// A single inspection can fall between two processes of a replica that keeps crashing.
+		for _, p := range previous {
+			if p.Process != "" && !p.Missed {
+				p.Missed = true
+				next.Problems = append(next.Problems, p)
+			}
+		}
 	}
 	t.last = next
 }
@@ -123,11 +131,11 @@ func countSightings(previous, current problem) int {
 	}
 }
 
-// current returns the last inspection. An old inspection only keeps its state, so that a node that freezes
-// while it is drained still counts as drained.
+// current returns the last inspection. An old inspection only keeps its state and the replicas without data,
+// so that a node that freezes while it is drained still counts as drained.
 func (t *inspectionTracker) current(now time.Time) inspection {
 	if now.Sub(t.last.WrittenAt) > inspectionLifetime {
-		return inspection{State: t.last.State, Expired: true}
+		return inspection{State: t.last.State, Expired: true, WithoutData: t.last.WithoutData}
 	}
 	return t.last
 }
@@ -145,6 +153,30 @@ func (i inspection) impairment() peer.Impairment {
 		}
 	}
 	return impairment
+}
+
+// queues returns the queues of the problems that match.
+func (i inspection) queues(matches func(problem) bool) []peer.Queue {
+	var queues []peer.Queue
+	for _, p := range i.Problems {
+		if matches(p) {
+			queues = append(queues, peer.Queue{VHost: p.VHost, Name: p.Name})
+		}
+	}
+	return queues
+}
+
+// hazards returns the hazards that the inspection shows, together with the result of the last disk check.
+func (i inspection) hazards(diskError error) peer.Hazards {
+	hazards := peer.Hazards{
+		WithoutData: i.WithoutData, CrashLooping: i.queues(problem.isCrashLooping), Starved: i.Starved,
+		RaftRestarting:      slices.ContainsFunc(i.Problems, func(p problem) bool { return p.Restarting }),
+		OnlyMetadataStopped: slices.ContainsFunc(i.Problems, func(p problem) bool { return p.OnlyMetadata }),
+	}
+	if diskError != nil {
+		hazards.DiskError = diskError.Error()
+	}
+	return hazards
 }
 
 // followInspections reads the node's inspections until ctx is done. While the node is impaired, it also asks

@@ -46,6 +46,12 @@ type problem struct {
 	// Process is set for a replica that is reading its log. It changes when Ra restarts the replica after a
 	// crash, and only such a change counts as a sighting.
 	Process string `json:"process"`
+	// Missed is true if the last inspection did not show the process, which may have been between two starts.
+	Missed bool `json:"-"`
+	// Restarting is true for a Raft system that RabbitMQ is restarting. OnlyMetadata is true if the Raft
+	// system of the quorum queues has not stopped with it.
+	Restarting   bool `json:"restarting"`
+	OnlyMetadata bool `json:"onlyMetadata"`
 	// Sightings is the number of consecutive observations that have shown the problem.
 	Sightings int `json:"-"`
 }
@@ -55,6 +61,9 @@ func (p problem) key() string { return string(p.Kind) + ":" + p.ID }
 
 // confirmed reports whether the problem has lasted too long to be a part of normal operation.
 func (p problem) confirmed() bool { return p.Sightings >= requiredSightings[p.Kind] }
+
+// isCrashLooping reports whether Ra's own restarts of a replica have used up the repair budget.
+func (p problem) isCrashLooping() bool { return p.Process != "" && p.Sightings > repairBudget }
 
 // needsNodeRestart reports whether the repair is a restart of the whole node.
 func (p problem) needsNodeRestart() bool { return p.Kind == peer.RaftSystemStopped || p.isHang() }

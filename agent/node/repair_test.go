@@ -169,3 +169,28 @@ func TestTheLeastImpairedNodesStayInService(t *testing.T) {
 		}
 	}
 }
+
+func TestHazardsOutlastAGapInTheInspections(t *testing.T) {
+	var tracker inspectionTracker
+	add := func(problems ...problem) peer.Hazards {
+		now := tracker.last.WrittenAt.Add(time.Second)
+		tracker.add(inspection{State: appRunning, WrittenAt: now, Problems: problems})
+		return tracker.current(now).hazards(nil)
+	}
+	replica := peer.Problem{Kind: peer.ReplicaStopped, VHost: "/", Name: "orders"}
+	orders := []peer.Queue{{VHost: "/", Name: "orders"}}
+
+	for _, process := range "abcdef" {
+		assert.Empty(t, add(problem{Problem: replica, ID: "uid"}).CrashLooping)
+		add(problem{Problem: replica, ID: "server", Process: string(process)})
+	}
+	assert.Equal(t, orders, add().CrashLooping)
+	assert.Empty(t, add().CrashLooping, "the replica has recovered")
+
+	for range requiredSightings[peer.ReplicaStopped] {
+		add(problem{Problem: replica, NoData: true})
+	}
+	assert.Equal(t, peer.Hazards{WithoutData: orders, RaftRestarting: true},
+		add(problem{Problem: peer.Problem{Kind: peer.RaftSystemStopped}, Restarting: true}))
+	assert.Zero(t, add())
+}

@@ -37,11 +37,12 @@ var (
 // statusStore contains the agent's phase (preparing, running or stopping), its repairs and the cluster's
 // metrics, and exports them as a [prometheus.Collector].
 type statusStore struct {
-	mu       sync.Mutex
-	status   peer.Status
-	metrics  []prometheus.Metric
-	problems []peer.Problem
-	repairs  map[peer.ProblemKind]int
+	mu        sync.Mutex
+	status    peer.Status
+	metrics   []prometheus.Metric
+	problems  []peer.Problem
+	repairs   map[peer.ProblemKind]int
+	diskError error
 }
 
 // setPhase updates the phase and its reason.
@@ -77,6 +78,18 @@ func (s *statusStore) setRepairs(repairs map[peer.ProblemKind]int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.repairs = repairs
+}
+
+func (s *statusStore) setDiskError(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.diskError = err
+}
+
+func (s *statusStore) lastDiskError() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.diskError
 }
 
 func (s *statusStore) problemsAndRepairs() ([]peer.Problem, map[peer.ProblemKind]int) {
@@ -141,6 +154,7 @@ func (a *Agent) status() peer.Status {
 		QueuesStopped: health.queuesStopped(), FreeDisk: a.data.freeDisk(),
 		Serving: health.serving(), Impairment: health.Inspection.impairment(),
 		Problems: problems[:min(len(problems), peer.MaxProblems)], Repairs: repairs,
+		Hazards: health.Inspection.hazards(a.store.lastDiskError()),
 	}
 	return status
 }

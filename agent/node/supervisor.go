@@ -12,7 +12,6 @@ import (
 
 	"warren/internal/observe"
 	"warren/internal/peer"
-	"warren/internal/plan"
 	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 	"warren/topology"
@@ -21,6 +20,8 @@ import (
 const (
 	// superviseInterval is the time between two decisions about repairs.
 	superviseInterval = time.Second
+	// diskCheckInterval is the time between two checks of the disk while the node has a problem.
+	diskCheckInterval = 5 * time.Second
 	// recheckInterval is the additional pause after a restart of the node has turned out to be unsafe or
 	// unnecessary. Finding that out takes a second of CPU time.
 	recheckInterval = 20 * time.Second
@@ -37,6 +38,8 @@ type supervisor struct {
 	failures map[string]string
 	// obstacles maps the keys of current problems to the obstacle that was last logged.
 	obstacles map[string]string
+	// diskCheckedAt is the time of the last check by publishDiskError.
+	diskCheckedAt time.Time
 }
 
 // newSupervisor returns a supervisor that continues the history on the node's volume.
@@ -53,6 +56,7 @@ func newSupervisor(a *Agent) *supervisor {
 // reason to restart.
 func (s *supervisor) run(ctx context.Context, restart chan<- peer.ProblemKind) {
 	for wait.Sleep(ctx, superviseInterval) == nil {
+		s.publishDiskError()
 		due := s.decide(ctx)
 		if len(due) == 0 {
 			continue
@@ -101,7 +105,7 @@ func (s *supervisor) observe(current *situation) {
 		health.Inspection.State == appStopped
 	current.InMinority = health.Pulse != nil && health.Pulse.inMinority()
 	current.Starved = health.Inspection.Starved
-	current.LacksData = health.Inspection.LacksData
+	current.LacksData = len(health.Inspection.WithoutData) > 0
 	current.Problems = append(slices.Clone(health.Inspection.Problems),
 		problem{Problem: peer.Problem{Kind: peer.VMFrozen}, Sightings: health.FrozenProbes})
 	if s.isBooting() {
@@ -135,6 +139,18 @@ func (s *supervisor) checkSafety(ctx context.Context, current *situation, due []
 	}
 }
 
+// publishDiskError puts the result of checkDisk into the agent's status, so that a deployment follows the
+// same rule as the agent, even if the agent itself is not going to repair anything.
+func (s *supervisor) publishDiskError() {
+	switch health := s.healthState(); {
+	case len(health.Inspection.Problems) == 0 && health.RaftStoppedFor == 0:
+		s.store.setDiskError(nil)
+	case time.Since(s.diskCheckedAt) >= diskCheckInterval:
+		s.store.setDiskError(s.checkDisk())
+		s.diskCheckedAt = time.Now()
+	}
+}
+
 // checkDisk returns an error unless the node's disk has room for a recovery, and a file can be written and
 // synced.
 func (s *supervisor) checkDisk() error {
@@ -154,8 +170,7 @@ const metadataRaftSystem = "coordination"
 // consumed. Without the metadata store, the node's queues can be neither listed nor consumed, so a person could
 // only restart the node too.
 func (s *supervisor) checkLengthLimits(ctx context.Context, p problem) error {
-	var queues []plan.QueueID
-	err := erlang.Node("queues_over_limit", nil).Run(ctx, s.rabbit.Evaluator(string(s.desired.Self)), &queues)
+	queues, err := observe.QueuesOverLimit(ctx, s.rabbit.Evaluator(string(s.desired.Self)))
 	switch {
 	case err != nil && p.Name == metadataRaftSystem:
 		s.log.Warn("cannot check the length limits of classic queues without the metadata store", "error", err)

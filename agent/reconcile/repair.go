@@ -52,8 +52,10 @@ func (h *restartHistory) Do(ctx context.Context, action plan.Action, state plan.
 	case plan.RestartProcesses:
 		h.nodes[action.Node] = nodeRestarts{h.nodes[action.Node].attempts + 1, time.Now()}
 		// A failed call proves nothing about the replicas. Neither does a call to a node whose metadata store has
-		// stopped, because that node cannot list its queues.
-		if store, _ := state.Metadata.Group.ReplicaOn(action.Node); err != nil || store.Online.Is(false) {
+		// stopped, because that node cannot list its queues, or to a node that lacks resources.
+		node, _ := state.Node(action.Node)
+		store, _ := state.Metadata.Group.ReplicaOn(action.Node)
+		if err != nil || store.Online.Is(false) || node.LacksResources() {
 			return err
 		}
 		for i := range state.Queues {

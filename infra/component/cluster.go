@@ -193,10 +193,16 @@ func (d *deployment) declareFinalCheck(ctx *pulumi.Context, lastStep *pulumi.Sta
 		if ctx.DryRun() || ctx.RunningWithMocks() || os.Getenv(topology.RestoringVariable) == "1" {
 			return nil
 		}
-		if err := d.Live.AwaitWhole(d.waitCtx, d.Engines, d.Topology, d.showWarning(ctx)); err != nil {
-			return d.fail(ctx, d.cluster, fmt.Errorf("%w\nThen run `pulumi up` again", err))
+		err := d.Live.AwaitWhole(d.waitCtx, d.Engines, d.Topology, d.showWarning(ctx))
+		if err == nil {
+			return nil
 		}
-		return nil
+		file := os.Getenv(topology.DamageVariable)
+		if file != "" && d.waitCtx.Err() == nil && os.WriteFile(file, []byte(err.Error()), 0o600) == nil {
+			return nil
+		}
+		return d.fail(ctx, d.cluster, fmt.Errorf("%w\nThen run `pulumi up` again. Until it succeeds, any "+
+			"deletions are pending, such as those of a removed node's container and volume", err))
 	}, lastStep.ID())
 	// Pulumi only notices a failed dependency if a resource is waiting for it.
 	_, err := pulumi.NewStash(ctx, d.name("final-check"), &pulumi.StashArgs{Input: pulumi.Bool(true)},

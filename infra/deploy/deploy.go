@@ -77,6 +77,8 @@ type Stack struct {
 	hasImages bool
 	// restoring is true if the deployments are steps of a restore.
 	restoring bool
+	// damageFile is the value of topology.DamageVariable while Up is running.
+	damageFile string
 }
 
 // Activate sets up this process to run Pulumi on the project in dir or in a parent of dir; see
@@ -213,12 +215,27 @@ func (s *Stack) Preview(ctx context.Context) error {
 
 // Up provides the stack's images, and creates or updates the stack. For a protected stack, Up shows the
 // changes and asks for confirmation. Without a terminal, it refuses a deployment that would disrupt a
-// protected stack.
+// protected stack. If the cluster is not whole, Up lets Pulumi finish, and then returns an error.
 func (s *Stack) Up(ctx context.Context) error {
 	if err := s.CheckRestored(); err != nil {
 		return err
 	}
-	return s.up(ctx)
+	file, err := os.CreateTemp("", "warren-damage-")
+	if err != nil {
+		return err
+	}
+	s.damageFile = file.Name()
+	defer func() {
+		s.damageFile = ""
+		_ = errors.Join(file.Close(), os.Remove(file.Name())) // A leftover temporary file is harmless.
+	}()
+
+	upErr := s.up(ctx)
+	damage, err := io.ReadAll(file)
+	if len(damage) > 0 {
+		err = fmt.Errorf("%s\nThen run `warren up` again", damage)
+	}
+	return errors.Join(upErr, err)
 }
 
 // up is [Stack.Up] without the check for an unfinished restore, so that a restore can deploy the stack.

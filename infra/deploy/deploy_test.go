@@ -162,6 +162,13 @@ func TestLostAndUpgradeArePassedToTheProgram(t *testing.T) {
 	}
 }
 
+func TestUpFailsAfterPulumiIfTheClusterIsNotWhole(t *testing.T) {
+	p := newProject(t, emptyState)
+	p.fakePulumi(`[[ $* != "up "* ]] || echo "not whole" >"$WARREN_DAMAGE_FILE"`)
+	_, err := p.up(Options{})
+	assert.ErrorContains(t, err, "not whole")
+}
+
 func TestInitNeedsTheStacksFile(t *testing.T) {
 	p := newProject(t, emptyState)
 	s, _ := p.open("prod")

@@ -21,29 +21,32 @@ import (
 const (
 	// damageTimeout is how long damage must last, without becoming less, before it fails a deployment.
 	damageTimeout = 30 * time.Second
+	// catchUpTimeout replaces damageTimeout while a replica is behind, because a busy disk can stall.
+	catchUpTimeout = time.Minute
 	// recoveryTimeout replaces damageTimeout while a node or a replica may be starting.
 	recoveryTimeout = 3 * time.Minute
 	// damagePollInterval is the pause between two observations of a damaged cluster.
 	damagePollInterval = 2 * time.Second
 )
 
-// RepairBeforeStop repairs the replicas of the other nodes if the cluster cannot spare node n without them.
-// The join jobs of those nodes would do the same, but only run after n has been replaced. The repair runs in
+// RepairBeforeStop repairs stopped replicas if the cluster cannot spare node n, or a queue has no majority.
+// The join jobs of their nodes would do the same, but only run after n has been replaced. The repair runs in
 // the container of n, so it cannot outlast that container.
 func (s *LiveState) RepairBeforeStop(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, group Group, n topology.Node,
 ) error {
 	self := plan.NodeName(n.NodeName())
 	desired := plan.Desired{Scope: plan.ScopeRepair, Stack: cluster.Stack, Nodes: Nodes(cluster.Nodes)}
-	if _, moves := s.MovesFrom(n); moves || !s.node(n).Serves() || !s.hasWork(desired) {
+	if _, moves := s.MovesFrom(n); moves || s.node(n).State != plan.Serving || !s.hasWork(desired) {
 		return nil
 	}
 	current, err := observeFrom(ctx, docker, cluster, n.Name, s.Last, s.Unreachable)
 	if err != nil {
 		return err
 	}
-	unmet := group.Action.ForNode(self).Unmet(current.Observed, Desired(cluster, "", ""))
-	if len(unmet) == 0 || !current.Observed.QueuesKnown || !current.hasWork(desired) {
+	observed := plan.NewEvaluator(current.Observed, Desired(cluster, "", ""))
+	if !observed.NeedsRepairBeforeStop(group.Action, self) || !observed.QueuesKnown ||
+		!current.hasWork(desired) {
 		return nil
 	}
 	text, err := json.Marshal(desired)
@@ -130,29 +133,29 @@ func awaitNoDamage(ctx context.Context, find func() ([]plan.Refusal, error)) err
 	// suspects contains the queues that have been damaged in every observation. It is nil until the queues
 	// have been listed.
 	var suspects map[plan.QueueID]bool
+	behind := catchUpTracker{}
 	lastProgress := time.Now()
 	for {
 		waited := time.Since(lastProgress)
 		damage, err := find()
 		if err == nil && !hasKind(damage, plan.QueuesUnknown) {
 			damage = slices.DeleteFunc(damage, func(r plan.Refusal) bool {
-				return suspects != nil && len(r.Queues) > 0 && !suspects[r.Queues[0]]
+				return suspects != nil && len(r.Queues) > 0 && !suspects[r.Queues[0]] || behind.hasCaughtUp(r)
 			})
 			if len(damage) == 0 {
 				return nil
 			}
 			remaining := damagedQueues(damage)
-			if suspects == nil || len(remaining) < len(suspects) {
+			if advanced := behind.record(damage); advanced || suspects == nil || len(remaining) < len(suspects) {
 				lastProgress, waited = time.Now(), 0
 			}
 			suspects = remaining
 		}
 
-		mayRecover := hasKind(damage, plan.QueuesUnknown, plan.NodeNotServing, plan.QueueRecovering)
 		switch {
 		case err != nil && waited >= recoveryTimeout:
 			return fmt.Errorf("the cluster could not be checked after the deployment: %w", err)
-		case err == nil && (waited >= recoveryTimeout || waited >= damageTimeout && !mayRecover):
+		case err == nil && waited >= timeoutFor(damage):
 			return fmt.Errorf("the settings and definitions have been applied, but the cluster is not whole:\n- %s",
 				strings.Join(plan.DescribeDamage(damage), "\n- "))
 		}
@@ -160,6 +163,46 @@ func awaitNoDamage(ctx context.Context, find func() ([]plan.Refusal, error)) err
 			return err
 		}
 	}
+}
+
+// timeoutFor returns how long the given damage may last without progress.
+func timeoutFor(damage []plan.Refusal) time.Duration {
+	switch {
+	case hasKind(damage, plan.QueuesUnknown, plan.NodeNotServing, plan.QueueRecovering):
+		return recoveryTimeout
+	case hasKind(damage, plan.ReplicaBehind):
+		return catchUpTimeout
+	default:
+		return damageTimeout
+	}
+}
+
+// catchUpTracker contains the first target and the best position of each queue with replicas that are behind.
+type catchUpTracker map[plan.QueueID]plan.CatchUp
+
+// hasCaughtUp reports whether a notice only concerns entries that were written after it first appeared.
+func (t catchUpTracker) hasCaughtUp(r plan.Refusal) bool {
+	if r.Kind != plan.ReplicaBehind || r.CatchUp.NonVoter {
+		return false
+	}
+	earlier, seen := t[r.Queues[0]]
+	return seen && r.CatchUp.Position >= earlier.Target
+}
+
+// record reports whether any queue has begun to catch up, or has advanced towards its first target.
+func (t catchUpTracker) record(damage []plan.Refusal) (advanced bool) {
+	for _, r := range damage {
+		if r.Kind != plan.ReplicaBehind {
+			continue
+		}
+		switch earlier, seen := t[r.Queues[0]]; {
+		case !seen:
+			t[r.Queues[0]], advanced = r.CatchUp, true
+		case earlier.Position < min(r.CatchUp.Position, earlier.Target):
+			t[r.Queues[0]], advanced = plan.CatchUp{Position: r.CatchUp.Position, Target: earlier.Target}, true
+		}
+	}
+	return advanced
 }
 
 func hasKind(damage []plan.Refusal, kinds ...plan.RefusalKind) bool {

@@ -870,3 +870,23 @@ func TestQuickObservationUsesListedStreams(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, 1, cluster.toolCalls)
 }
+
+func TestACrashLoopingReplicaIsMissing(t *testing.T) {
+	cluster := threeNodes()
+	queue := quorumQueue()
+	cluster.queues = []rabbitmq.Queue{queue}
+	cluster.quorumStatuses = [][]rabbitmq.Replica{{
+		raftMember(r1, "leader", "voter", 9, 9), raftMember(r2, "recover", "voter", 9, 9),
+		raftMember(r3, "recover", "voter", 9, 9),
+	}}
+	hazards := peer.Hazards{CrashLooping: []peer.Queue{peer.Queue(queue.FullName())}}
+	cluster.agents[r2] = peer.Status{Node: &peer.Node{HasData: true, Hazards: hazards}}
+	o := cluster.observer()
+	assert.True(t, observeOnlyQueue(t, o).Replicas[1].Online.Is(false))
+
+	later := o.now().Add(lostAfter)
+	o.now = func() time.Time { return later }
+	replicas := observeOnlyQueue(t, o).Replicas
+	assert.True(t, replicas[1].Lost)
+	assert.False(t, replicas[2].Lost, "this replica is only slow")
+}

@@ -64,6 +64,7 @@ func interpret(p Probe) *probedNode {
 			n.HasData = plan.Known(agentReport.HasData)
 			n.FreeDisk = agentReport.FreeDisk
 			addProblems(&n, agentReport)
+			addHazards(&n, agentReport.Hazards)
 			id.Version = agentReport.Version
 			if !agentReport.HasData || agentReport.ClusterID != "" {
 				n.ClusterID = plan.Known(agentReport.ClusterID)
@@ -105,6 +106,18 @@ func addProblems(n *plan.Node, report *peer.Node) {
 	}
 	if unnamedVHosts > 0 { // The list of problems has a limited length.
 		n.StoppedServices = append(n.StoppedServices, fmt.Sprintf("%d of the virtual hosts", unnamedVHosts))
+	}
+}
+
+// addHazards adds the hazards that a node's agent reports to the node's state.
+func addHazards(n *plan.Node, hazards peer.Hazards) {
+	n.DiskError, n.Starved = hazards.DiskError, hazards.Starved
+	n.RaftRestarting, n.OnlyMetadataStopped = hazards.RaftRestarting, hazards.OnlyMetadataStopped
+	for _, q := range hazards.WithoutData {
+		n.WithoutData = append(n.WithoutData, plan.QueueID(q))
+	}
+	for _, q := range hazards.CrashLooping {
+		n.CrashLooping = append(n.CrashLooping, plan.QueueID(q))
 	}
 }
 

@@ -110,6 +110,9 @@ func (s *scan) toPlanGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group
 		i := slices.IndexFunc(group.Replicas, func(m rabbitmq.Replica) bool { return m.Node == node })
 		if i >= 0 {
 			online, known = group.Replicas[i].Online()
+			// A replica that keeps crashing while it reads its log would appear to be recovering forever.
+			n, _ := s.state.Node(r.Node)
+			known = known || slices.Contains(n.CrashLooping, plan.QueueID(name))
 		}
 		switch {
 		case known:
@@ -119,6 +122,7 @@ func (s *scan) toPlanGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group
 			r.LogPosition = int64(m.Stored())
 			if online {
 				r.Voter = plan.Known(m.IsVoter())
+				r.ReceivingSnapshot = m.State == "receive_snapshot"
 				r.Lag = m.MissingEntries(group.Committed)
 			}
 			if m.IsLeader() {

@@ -72,13 +72,21 @@ func (e OverLimitError) Error() string {
 		"policy, you can raise it with `warren declare` or `rabbitmqctl set_policy` instead"
 }
 
+// RefusedError means that a node must not be restarted, and that waiting will not change that.
+type RefusedError struct{ plan.Refusal }
+
+func (e RefusedError) Error() string { return e.Text() }
+
 // Await waits until the node can be stopped, for as long as the cluster is making progress. If it gives up,
 // the error explains what the operator can do. The error wraps a [NotSafeError] if the action's preconditions
-// are unmet, and is an [OverLimitError] if a restart would drop messages.
+// are unmet, and is an [OverLimitError] or a [RefusedError] if a restart could lose messages.
 func (t Turn) Await(ctx context.Context) error {
 	err := wait.WhileProgressing(ctx, turnStallTimeout, time.Second, "its turn", t.check)
 	if overLimit, ok := errors.AsType[OverLimitError](err); ok && ctx.Err() == nil {
 		return overLimit
+	}
+	if refused, ok := errors.AsType[RefusedError](err); ok {
+		return refused
 	}
 	if err != nil {
 		return fmt.Errorf("%w. Run `warren doctor` to see what is wrong", err)
@@ -105,6 +113,9 @@ func (t Turn) check(ctx context.Context) error {
 
 // checkState returns an error if the node cannot be stopped in the observed state.
 func (t Turn) checkState(ctx context.Context, state plan.State) error {
+	if refusal, refused := plan.NewEvaluator(state, t.Desired).RestartRefusal(t.Node); refused {
+		return wait.Abort(RefusedError{refusal})
+	}
 	unmet := NotSafeError(append(t.Action.Unmet(state, t.Desired), plan.PendingStops(state, t.Node)...))
 	if len(unmet) > 0 {
 		// The text of the unmet conditions identifies the stage of the wait, so a new text counts as progress.

@@ -70,6 +70,8 @@ type Node struct {
 	// Problems lists at most MaxProblems of the node's current problems, beginning with the problems that the
 	// agent does not repair.
 	Problems []Problem `json:"problems,omitempty"`
+	// Hazards contains what a deployment must know before it repairs the node.
+	Hazards Hazards `json:"hazards,omitzero"`
 	// Repairs counts the repairs that the agent has attempted since the node's volume was created.
 	Repairs map[ProblemKind]int `json:"repairs,omitempty"`
 }

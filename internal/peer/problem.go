@@ -61,3 +61,27 @@ type Impairment struct {
 	// StoppedReplicas is the number of stopped replicas. Their consumers on this node receive nothing.
 	StoppedReplicas int `json:"stoppedReplicas,omitempty"`
 }
+
+// Hazards contains the facts that decide whether it is safe to restart a node or to rebuild its replicas.
+// Unlike the list of problems, it is complete, and does not depend on warren:autoRepair.
+type Hazards struct {
+	// WithoutData lists the quorum queues that have a member on the node, for which the node had no data
+	// when it last inspected them. A boot turns each of these members into an empty voter.
+	WithoutData []Queue `json:"withoutData,omitempty"`
+	// CrashLooping lists the quorum queues whose replica keeps crashing while it reads its log.
+	CrashLooping []Queue `json:"crashLooping,omitempty"`
+	// DiskError explains why the disk is not fit for a repair. It is only checked while the node has a problem.
+	DiskError string `json:"diskError,omitempty"`
+	// Starved is true if the node has run out of file descriptors, Erlang processes or Erlang ports.
+	Starved bool `json:"starved,omitempty"`
+	// RaftRestarting is true while RabbitMQ itself is restarting a stopped Raft system.
+	RaftRestarting bool `json:"raftRestarting,omitempty"`
+	// OnlyMetadataStopped is true if a Raft system has stopped, but the node's quorum queues are still running.
+	OnlyMetadataStopped bool `json:"onlyMetadataStopped,omitempty"`
+}
+
+// Queue identifies a queue.
+type Queue struct {
+	VHost string `json:"vhost"`
+	Name  string `json:"name"`
+}

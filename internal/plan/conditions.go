@@ -123,15 +123,20 @@ func (p *planner) restartForgotten(node NodeName) Action {
 
 // restartStopped restarts the container of a node on which RabbitMQ is stopped.
 func (p *planner) restartStopped(node NodeName) Action {
-	return Action{Verb: RestartNode, Node: node,
-		Preconditions: []Condition{requires(Stopped, node), requires(NotStopping, node)}}
+	return Action{Verb: RestartNode, Node: node, Preconditions: p.enforced(
+		requires(Stopped, node), requires(NotStopping, node),
+		RuleOnlyCopy.forNode(EmptyVotersHarmless, node),
+	)}
 }
 
 // restartWithoutQueues restarts the container of a node whose Raft system has stopped. It does not wait for
-// the other nodes, because they may be in the same state, and may need this node in order to boot.
+// the other nodes to serve, because they may be in the same state, and may need this node in order to boot.
 func (p *planner) restartWithoutQueues(node NodeName) Action {
-	return Action{Verb: RestartNode, Node: node,
-		Preconditions: []Condition{requires(WithoutQueues, node), requires(NotStopping, node)}}
+	return Action{Verb: RestartNode, Node: node, Preconditions: p.enforced(
+		requires(WithoutQueues, node), requires(NotStopping, node), requires(RaftNotRestarting, node),
+		RuleMajority.forNode(DownOrKeepsMajority, node),
+		RuleOnlyCopy.forNode(EmptyVotersHarmless, node),
+	)}
 }
 
 func (p *planner) restartProcesses(node NodeName) Action {
@@ -197,6 +202,7 @@ func (p *planner) changeNodes(nodes ...NodeName) Action {
 		a.Preconditions = append(a.Preconditions, p.enforced(
 			RuleOneAtATime.forNode(DownOrOthersServe, n),
 			RuleMajority.forNode(DownOrKeepsMajority, n),
+			RuleOnlyCopy.forNode(EmptyVotersHarmless, n),
 			RuleOwner.forNode(SeriesCompatible, n),
 		)...)
 	}

@@ -21,14 +21,16 @@ func FindDamage(s State, d Desired) []Refusal {
 	}
 	for _, name := range e.withoutUnreachable(d.Names()) {
 		n := e.Node(name)
-		add(Refusal{Kind: nodeDamage(n), Nodes: []NodeName{name}, Services: n.StoppedServices})
+		add(Refusal{Kind: nodeDamage(n), Nodes: []NodeName{name}, Services: n.StoppedServices,
+			Cause: n.DiskError})
 	}
 	if !s.QueuesKnown {
 		add(Refusal{Kind: QueuesUnknown})
 	}
 	for i := range s.Queues {
-		kind, nodes := e.queueDamage(&s.Queues[i])
-		add(Refusal{Kind: kind, Nodes: nodes, Queues: []QueueID{s.Queues[i].QueueID}})
+		q := &s.Queues[i]
+		kind, nodes := e.queueDamage(q)
+		add(Refusal{Kind: kind, Nodes: nodes, Queues: []QueueID{q.QueueID}, CatchUp: q.catchUpOn(nodes)})
 	}
 	return damage
 }
@@ -76,6 +78,8 @@ func (e *Evaluator) queueDamage(q *Queue) (RefusalKind, []NodeName) {
 		return QueueLeaderless, nil
 	case len(offline) > 0:
 		return ReplicaOffline, offline
+	case slices.ContainsFunc(q.Replicas, func(r Replica) bool { return r.ReceivingSnapshot }):
+		return QueueRecovering, nil
 	}
 	// While a host is unreachable, the restore of a lost replica may have to be postponed.
 	for _, node := range e.Desired.Names() {
@@ -84,7 +88,37 @@ func (e *Evaluator) queueDamage(q *Queue) (RefusalKind, []NodeName) {
 			return ReplicaOffline, []NodeName{node}
 		}
 	}
+	if behind := e.withoutUnreachable(q.nodes(q.isBehind)); len(behind) > 0 {
+		return ReplicaBehind, behind
+	}
 	return "", nil
+}
+
+// isBehind reports whether a replica is not a voter, or lacks a part of the log. For a quorum queue, that
+// includes uncommitted entries, because nothing is committed while most replicas are stuck.
+func (q *Queue) isBehind(r Replica) bool {
+	leader, _ := q.ReplicaOn(q.Leader)
+	return !r.Available() || q.Type == Quorum && r.LogPosition < leader.LogPosition
+}
+
+// CatchUp describes how far some replicas of a queue are behind. The replicas of a busy queue are behind in
+// every observation, but they reach the Target of an earlier observation.
+type CatchUp struct {
+	// Position is the log position of the slowest replica, and Target is the position that it has to reach.
+	Position, Target int64
+	// NonVoter is true if one of the replicas also has to be promoted.
+	NonVoter bool
+}
+
+func (q *Queue) catchUpOn(nodes []NodeName) CatchUp {
+	leader, _ := q.ReplicaOn(q.Leader)
+	c := CatchUp{Position: leader.LogPosition, Target: leader.LogPosition + leader.Lag}
+	for _, node := range nodes {
+		r, _ := q.ReplicaOn(node)
+		c.Position = min(c.Position, r.LogPosition)
+		c.NonVoter = c.NonVoter || r.Voter.Is(false)
+	}
+	return c
 }
 
 // DescribeDamage returns the texts of the notices from [FindDamage]. Queues that have the same damage on the

@@ -39,6 +39,11 @@ const (
 
 	// WithoutQueues holds if a Raft system of Node has stopped.
 	WithoutQueues Predicate = "WithoutQueues"
+	// RaftNotRestarting holds unless RabbitMQ itself is restarting a Raft system of Node.
+	RaftNotRestarting Predicate = "RaftNotRestarting"
+	// EmptyVotersHarmless holds if the empty voters that a boot of Node would start cannot overrule a replica
+	// that has data. See [Node.WithoutData].
+	EmptyVotersHarmless Predicate = "EmptyVotersHarmless"
 	// RestartSettled holds unless replicas or virtual hosts on Node have only just been restarted.
 	RestartSettled Predicate = "RestartSettled"
 	// RestartCannotHelp holds if restarting the replica of Queue on Node has failed, or is impossible because
@@ -94,7 +99,7 @@ const (
 	// serving. A node that its peers cannot reach does not count as serving.
 	DownOrOthersServe Predicate = "DownOrOthersServe"
 	// DownOrKeepsMajority holds if Node is known not to be a running member, or if every Raft group keeps a
-	// majority without it. A node whose Raft system has stopped does not count as running.
+	// majority without it. A node whose quorum queues have all stopped does not count as running.
 	DownOrKeepsMajority Predicate = "DownOrKeepsMajority"
 
 	// NoDataElsewhere holds if all other seeds (the nodes that may form a new cluster) are known to be empty,
@@ -155,10 +160,13 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 	IsNotMember:  func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Member.Is(false) },
 	IsLeaving:    func(e *Evaluator, c Condition) bool { return !e.Desired.Contains(c.Node) },
 
-	WithoutQueues:  func(e *Evaluator, c Condition) bool { return e.Node(c.Node).QueuesStopped },
-	RestartSettled: func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).RestartSettling },
+	WithoutQueues:       func(e *Evaluator, c Condition) bool { return e.Node(c.Node).QueuesStopped },
+	RaftNotRestarting:   func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).RaftRestarting },
+	EmptyVotersHarmless: func(e *Evaluator, c Condition) bool { return len(e.endangeredByBoot(c.Node)) == 0 },
+	RestartSettled:      func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).RestartSettling },
 	RestartCannotHelp: queuePredicate(func(e *Evaluator, q *Queue, node NodeName) bool {
-		return !q.NeedsRestartOn(node) || e.Node(node).Member.Is(false) || e.Node(node).HasData.Is(false)
+		n := e.Node(node)
+		return !q.NeedsRestartOn(node) && !n.LacksResources() || n.Member.Is(false) || n.HasData.Is(false)
 	}),
 
 	ClusterHasMajority:   func(e *Evaluator, _ Condition) bool { return e.ClusterHasMajority("") },
@@ -196,7 +204,7 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 	},
 	DownOrKeepsMajority: func(e *Evaluator, c Condition) bool {
 		n := e.Node(c.Node)
-		return !n.Running() && n.State != StateUnknown || n.QueuesStopped || !e.MayBeMember(n) ||
+		return !n.Running() && n.State != StateUnknown || e.countsAsDown(n) || !e.MayBeMember(n) ||
 			keepsMajority(e, c)
 	},
 
@@ -307,7 +315,7 @@ func keepsMajority(e *Evaluator, c Condition) bool {
 }
 
 // isStuck reports whether a queue has no majority even though all the nodes with its replicas are serving.
-// Waiting does not help such a queue, and a restart does not make it worse.
+// Waiting does not help such a queue, and a restart does not make it worse if [EmptyVotersHarmless] holds.
 func (e *Evaluator) isStuck(q *Queue) bool {
 	lacksMajority := e.isLeaderless(q) || q.Type == Quorum && !q.HasMajority()
 	return lacksMajority && !slices.ContainsFunc(q.Replicas, func(r Replica) bool {

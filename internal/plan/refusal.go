@@ -31,6 +31,10 @@ type Refusal struct {
 	Survivors []Survivor `json:"survivors,omitempty"`
 	// Services is a copy of [Node.StoppedServices].
 	Services []string `json:"services,omitempty"`
+	// Cause is a copy of [Node.DiskError].
+	Cause string `json:"cause,omitempty"`
+	// CatchUp describes the replicas of a [ReplicaBehind] notice.
+	CatchUp CatchUp `json:"-"`
 	// From and To are the old and new values of the refused change, such as a RabbitMQ release series or the
 	// Pulumi state that owns a volume.
 	From string `json:"from,omitempty"`
@@ -98,6 +102,8 @@ const (
 	ChangeWhileUnreachable RefusalKind = "change-while-away"
 	// RunsElsewhere means that a node is serving, but its container is not on any of the stack's hosts.
 	RunsElsewhere RefusalKind = "runs-elsewhere"
+	// EmptyVoter means that a restart of a node could make a queue lose messages. See [EmptyVotersHarmless].
+	EmptyVoter RefusalKind = "empty-voter"
 
 	// HalfDeleted is a notice that no replica of a queue is running, as after an interrupted deletion.
 	HalfDeleted RefusalKind = "half-deleted"
@@ -126,6 +132,8 @@ const (
 	QueueLeaderless RefusalKind = "queue-leaderless"
 	// ReplicaOffline means that a queue works, but that a replica is stopped or has not been restored.
 	ReplicaOffline RefusalKind = "replica-offline"
+	// ReplicaBehind means that a replica is running, but lacks a part of its leader's log or is not a voter.
+	ReplicaBehind RefusalKind = "replica-behind"
 	// ClassicQueueDown means that a durable classic queue is not running.
 	ClassicQueueDown RefusalKind = "classic-queue-down"
 )
@@ -336,8 +344,25 @@ so a rolling restart cannot apply this change. Either
 			joinWithAnd(r.Nodes), r.warren("doctor"))
 	},
 	RaftSystemStopped: func(r Refusal) string {
-		return fmt.Sprintf("%s is running without its queues, and needs a working disk with free space "+
-			"before it can be restarted. Free some space, or repair the disk.", joinWithAnd(r.Nodes))
+		if r.Cause == "" {
+			return fmt.Sprintf("%s is running without its queues. Run %s to see why.", joinWithAnd(r.Nodes),
+				r.warren("doctor"))
+		}
+		return fmt.Sprintf("%s is running without its queues, and cannot be restarted because %s. Free some "+
+			"space, or repair the disk.", joinWithAnd(r.Nodes), r.Cause)
+	},
+	EmptyVoter: func(r Refusal) string {
+		return fmt.Sprintf("%s must not be restarted: it has lost its data of %s, and the other replicas have "+
+			"no majority. It would start an empty replica, whose vote could erase the remaining messages. Run %s "+
+			"to see whether another replica can be started, and repeat this command once the queue has a leader.\n"+
+			"If the stopped replicas are permanently lost, %s",
+			r.firstNode(), QueueList(r.Queues), r.warren("doctor"), r.salvageAdvice())
+	},
+	ReplicaBehind: func(r Refusal) string {
+		return fmt.Sprintf("A replica of %s is running on %s, but is not catching up or has not become a voter. "+
+			"Check the disk and the network, and look for the cause with %s. If the replica is stuck, restart "+
+			"its node, which keeps its data: docker restart %s", QueueList(r.Queues), joinWithAnd(r.Nodes),
+			r.warren("logs"), r.containers(r.firstNode())[0])
 	},
 	ServicesStopped: func(r Refusal) string {
 		return fmt.Sprintf("On %s, %s %s not running. Look for the cause with %s, and fix it.",
@@ -432,7 +457,7 @@ func (r Refusal) toolOn(node NodeName, tool string, args ...string) string {
 }
 
 // salvageAdvice explains how to recover queues that have permanently lost most of their replicas. The text
-// starts in mid-sentence, because it continues the text of QueueMinorityOnRejoin.
+// starts in mid-sentence, because it continues the text of a refusal.
 func (r Refusal) salvageAdvice() string {
 	unsalvageable := Refusal{CommandNode: r.CommandNode, Stack: r.Stack}
 	var salvageCommands []string

@@ -6,9 +6,6 @@ import "slices"
 // then continues without them, and the deployment reports them at its end; see [FindDamage].
 const MaxRestartAttempts = 3
 
-// minFreeDisk is the number of free bytes below which a node is not restarted, because it could not boot.
-const minFreeDisk = 64 << 20
-
 // repair restarts what has stopped on the serving members, and rebuilds the replicas that do not start.
 func (p *planner) repair() {
 	for _, n := range p.Members {
@@ -52,13 +49,16 @@ func (q *Queue) NeedsRestartOn(node NodeName) bool {
 // isAbandoned reports whether this job can neither restart nor rebuild a replica, so that it must not wait
 // for the replica.
 func (e *Evaluator) isAbandoned(q *Queue, node NodeName) bool {
-	return q.NeedsRestartOn(node) && e.Node(node).RestartAttempts >= MaxRestartAttempts
+	n := e.Node(node)
+	r, _ := q.ReplicaOn(node)
+	return q.NeedsRestartOn(node) && n.RestartAttempts >= MaxRestartAttempts || r.Lost && n.LacksResources()
 }
 
 // needsRebuild reports whether a queue's replica on a node has to be removed and added again.
 func (p *planner) needsRebuild(q *Queue, node NodeName) bool {
 	r, _ := q.ReplicaOn(node)
-	return r.Lost && (!q.NeedsRestartOn(node) || !p.rules.has(RuleRestartFirst))
+	return r.Lost && !p.Node(node).LacksResources() &&
+		(!q.NeedsRestartOn(node) || !p.rules.has(RuleRestartFirst))
 }
 
 // removeUnrestartable begins to rebuild the replicas that the join jobs had to leave, for example because
@@ -78,12 +78,80 @@ func (p *planner) removeUnrestartable() {
 	}
 }
 
-// recoverRaftSystem restarts a node whose Raft system has stopped, unless its disk is still full.
+// recoverRaftSystem restarts a node whose Raft system has stopped, unless its agent finds the disk unfit. If
+// the restart depends on the replicas of the other nodes, it repairs those first.
 func (p *planner) recoverRaftSystem(n Node) {
-	// A FreeDisk of 0 can also mean that the free space is unknown.
-	if n.FreeDisk < minFreeDisk && (n.FreeDisk > 0 || slices.Contains(n.Alarms, "disk")) {
-		p.refuse(Refusal{Kind: RaftSystemStopped, Nodes: []NodeName{n.Name}})
+	if n.DiskError != "" {
+		p.refuse(Refusal{Kind: RaftSystemStopped, Nodes: []NodeName{n.Name}, Cause: n.DiskError})
 		return
 	}
-	p.try(p.restartWithoutQueues(n.Name))
+	restart := p.restartWithoutQueues(n.Name)
+	if len(p.Unmet(restart)) > 0 && !p.hasPendingWork() {
+		p.repair()
+	}
+	if refusal, refused := p.RestartRefusal(n.Name); refused && !p.hasPendingWork() {
+		p.refuse(refusal)
+		return
+	}
+	p.try(restart)
+}
+
+// countsAsDown reports whether a node with a stopped Raft system may be restarted regardless of majorities.
+// If only its metadata store has stopped, queues may still depend on its replicas. That is ignored if most
+// nodes are not serving, because they then need each other's restart.
+func (e *Evaluator) countsAsDown(n Node) bool {
+	if !n.QueuesStopped || !n.OnlyMetadataStopped {
+		return n.QueuesStopped
+	}
+	serving := 0
+	for _, member := range e.Members {
+		if member.Serves() {
+			serving++
+		}
+	}
+	return serving < majority(len(e.Members))
+}
+
+// endangeredByBoot returns the queues for which a boot of the node would start an empty voter that could help
+// to elect a leader that lacks confirmed messages.
+func (e *Evaluator) endangeredByBoot(node NodeName) []QueueID {
+	var endangered []QueueID
+	for _, id := range e.Node(node).WithoutData {
+		members := e.Desired.Names()
+		if e.QueuesKnown {
+			q, _ := e.Queue(id)
+			// Of two replicas, the other has every confirmed message, and no election succeeds without it.
+			if !q.HasReplicaOn(node) || q.HasLeader() || len(q.Replicas) <= 2 {
+				continue
+			}
+			members = q.Members()
+		}
+		mayHaveData := func(n NodeName) bool { return !slices.Contains(e.Node(n).WithoutData, id) }
+		if slices.ContainsFunc(members, mayHaveData) {
+			endangered = append(endangered, id)
+		}
+	}
+	return endangered
+}
+
+// RestartRefusal returns a refusal if [EmptyVotersHarmless] does not hold for a node, and waiting will not
+// change that.
+func (e *Evaluator) RestartRefusal(node NodeName) (refusal Refusal, refused bool) {
+	refusal = Refusal{Kind: EmptyVoter, Rule: RuleOnlyCopy, Nodes: []NodeName{node}, Stack: e.Desired.Stack,
+		CommandNode: e.ServingMember()}
+	for _, id := range e.endangeredByBoot(node) {
+		if q, found := e.Queue(id); found && e.isStuck(&q) {
+			refusal.Queues = append(refusal.Queues, id)
+			refusal.Survivors = append(refusal.Survivors, Survivor{Node: e.survivor(&q), Type: q.Type})
+		}
+	}
+	return refusal, len(refusal.Queues) > 0
+}
+
+// NeedsRepairBeforeStop reports whether a deployment should run [ScopeRepair] before it changes a node with
+// the given action. A queue without a majority does not hold up that action, but gets a chance to recover.
+func (e *Evaluator) NeedsRepairBeforeStop(change Action, node NodeName) bool {
+	lacksMajority := func(q Queue) bool { return q.Type == Quorum && !q.HasMajority() }
+	return len(e.Unmet(change.ForNode(node))) > 0 ||
+		e.Node(node).Serves() && slices.ContainsFunc(e.Queues, lacksMajority)
 }

@@ -44,6 +44,8 @@ func TestJobsRestartBeforeTheyRebuild(t *testing.T) {
 	recovering := crashed(false)
 	recovering.Queues[0].Replicas[2] = plan.Replica{Node: rabbit(3)}
 	settle := func(n *plan.Node) { n.RestartSettling = true }
+	starve := func(n *plan.Node) { n.Starved = true }
+	fillDisk := func(n *plan.Node) { n.DiskError = "the disk is full" }
 	exhaust := func(n *plan.Node) { n.RestartAttempts = plan.MaxRestartAttempts }
 
 	for name, test := range map[string]struct {
@@ -61,6 +63,8 @@ func TestJobsRestartBeforeTheyRebuild(t *testing.T) {
 			actions: []string{"add-replica 3 orders"}},
 		"a lagging peer":   {state: lagging},
 		"recovering":       {state: recovering},
+		"starved":          {state: withNodes(crashed(true, 3), starve, 3), done: true},
+		"a full disk":      {state: withNodes(crashed(true, 3), fillDisk, 3), done: true},
 		"no majority":      {state: crashed(true, 2, 3), done: true},
 		"all crashed":      {state: crashed(true, 1, 2, 3), done: true},
 		"no attempts left": {state: withNodes(crashed(false, 3), exhaust, 3), done: true},
@@ -76,7 +80,12 @@ func TestJobsRestartBeforeTheyRebuild(t *testing.T) {
 func TestDamagedNodes(t *testing.T) {
 	join := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3)
 	deployment := desiredStack(plan.ScopeDeployment, 1, 2, 3)
-	fillDisk := func(n *plan.Node) { n.QueuesStopped, n.FreeDisk = true, 4096 }
+	fillDisk := func(n *plan.Node) { n.QueuesStopped, n.DiskError = true, "the disk is full" }
+	restartRaft := func(n *plan.Node) { n.QueuesStopped, n.RaftRestarting = true, true }
+	stopMetadata := func(n *plan.Node) { n.QueuesStopped, n.OnlyMetadataStopped = true, true }
+	assert.Empty(t, plan.Plan(*withNodes(serving(3), restartRaft, 3), join).Actions)
+	assert.Equal(t, []string{"restart-processes 2"},
+		actionSummaries(plan.Plan(*withNodes(crashed(false, 2), stopMetadata, 3), join)), "a queue needs node 3")
 	checkScenarios(t, []scenario{
 		{name: "a rolling restart begins with the damaged node", state: crashed(false, 3), desired: deployment,
 			actions: []string{"cancel-reconcile", "change 3", "change 1", "change 2", "form"}},
@@ -84,6 +93,8 @@ func TestDamagedNodes(t *testing.T) {
 			desired: deployment, actions: []string{"cancel-reconcile", "change 2 3", "change 1", "form"}},
 		{name: "a node without Raft is restarted", state: withNodes(serving(3), stopRaft, 1, 2, 3), desired: join,
 			actions: []string{"restart 3"}},
+		{name: "so are nodes without metadata", state: withNodes(crashed(false, 2), stopMetadata, 1, 2, 3),
+			desired: join, actions: []string{"restart 3"}},
 		{name: "but not with a full disk", state: withNodes(serving(3), fillDisk, 3), desired: join,
 			refusals: []plan.RefusalKind{plan.RaftSystemStopped}},
 		{name: "a frozen node is named", state: withNodes(serving(3), freeze, 3), desired: join,
@@ -118,4 +129,51 @@ func TestFindDamage(t *testing.T) {
 	assert.Empty(t, plan.FindDamage(*state, desired))
 	desired.Unreachable = []plan.NodeName{rabbit(3)}
 	assert.Empty(t, plan.FindDamage(*withNodeState(state, plan.Down, 3), desired), "an unreachable host")
+}
+
+func TestReplicasThatAreBehindAreDamage(t *testing.T) {
+	for want, change := range map[plan.CatchUp]func([]plan.Replica){
+		{Target: 5}:      func(r []plan.Replica) { r[0].LogPosition = 5 }, // No follower has these entries.
+		{NonVoter: true}: func(r []plan.Replica) { r[2].Voter = plan.Known(false) },
+	} {
+		state := crashed(false)
+		change(state.Queues[0].Replicas)
+		damage := plan.FindDamage(*state, desiredStack(plan.ScopeDeployment, 1, 2, 3))
+		if assert.Equal(t, []plan.RefusalKind{plan.ReplicaBehind}, refusalKinds(damage)) {
+			assert.Equal(t, want, damage[0].CatchUp)
+		}
+	}
+}
+
+func TestEmptyVotersCannotOverruleData(t *testing.T) {
+	emptied := func(numbers ...int) *plan.State {
+		loseData := func(n *plan.Node) { n.WithoutData = []plan.QueueID{queueID("orders")} }
+		return withNodes(crashed(true, numbers...), loseData, numbers...)
+	}
+	join := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3)
+	deployment := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	unlisted := withNodes(emptied(3), stopRaft, 1, 2, 3)
+	unlisted.Queues, unlisted.QueuesKnown = nil, false
+	checkScenarios(t, []scenario{
+		{name: "the others have a majority", state: withNodes(emptied(3), stopRaft, 3), desired: join,
+			actions: []string{"restart 3"}},
+		{name: "no replica has data", state: withNodes(emptied(1, 2, 3), stopRaft, 3), desired: join,
+			actions: []string{"restart 3"}},
+		{name: "the node is not restarted with the others", state: unlisted, desired: deployment,
+			actions: []string{"cancel-reconcile", "change 1 2", "change 3", "form"}},
+		{name: "serving nodes go last", state: emptied(1, 2), desired: deployment,
+			actions: []string{"cancel-reconcile", "change 3", "change 1", "change 2", "form"}},
+	})
+	assert.Empty(t, plan.Plan(*unlisted, join).Actions)
+
+	decision := plan.Plan(*withNodes(emptied(2, 3), stopRaft, 3), join)
+	assert.Empty(t, decision.Actions)
+	if assert.Len(t, decision.Refusals, 1) {
+		assert.Regexp(t, "rabbit1 rabbitmqctl eval .*force_shrink", decision.Refusals[0].Text())
+	}
+
+	stop := plan.StopForMaintenance(rabbit(3))
+	assert.NotEmpty(t, stop.Unmet(*emptied(2, 3), deployment))
+	assert.True(t, plan.NewEvaluator(*crashed(false, 2, 3), deployment).NeedsRepairBeforeStop(stop, rabbit(3)))
+	assert.False(t, plan.NewEvaluator(*crashed(false, 3), deployment).NeedsRepairBeforeStop(stop, rabbit(3)))
 }

@@ -124,6 +124,19 @@ type Node struct {
 	// QueuesStopped is true if RabbitMQ is running, but one of its Raft systems has stopped. Only a restart of
 	// the node brings its replicas back.
 	QueuesStopped bool `json:"queuesStopped,omitempty"`
+	// OnlyMetadataStopped is true if the node's quorum queues are running in spite of QueuesStopped.
+	OnlyMetadataStopped bool `json:"onlyMetadataStopped,omitempty"`
+	// RaftRestarting is true while RabbitMQ itself is restarting the stopped Raft system.
+	RaftRestarting bool `json:"raftRestarting,omitempty"`
+	// DiskError is the reason why the node's agent considers the disk unfit for a repair.
+	DiskError string `json:"diskError,omitempty"`
+	// Starved is true if the node has run out of file descriptors, Erlang processes or Erlang ports.
+	Starved bool `json:"starved,omitempty"`
+	// WithoutData lists the quorum queues whose replica on the node has no data. At its next boot, RabbitMQ
+	// starts an empty voter for each of them.
+	WithoutData []QueueID `json:"withoutData,omitempty"`
+	// CrashLooping lists the quorum queues whose replica on the node keeps crashing while it reads its log.
+	CrashLooping []QueueID `json:"crashLooping,omitempty"`
 	// Frozen is true if the node's agent has found the Erlang VM frozen, and is not going to restart it.
 	Frozen bool `json:"frozen,omitempty"`
 	// StoppedServices describes the node's stopped virtual hosts, and its stopped replicas of the metadata
@@ -164,6 +177,9 @@ func (n Node) Running() bool { return n.State == Serving || n.State == Maintenan
 
 // Serves reports whether the node accepts clients, and its Raft systems are running.
 func (n Node) Serves() bool { return n.State == Serving && !n.QueuesStopped }
+
+// LacksResources reports whether even an intact replica may be unable to start on the node.
+func (n Node) LacksResources() bool { return n.Starved || n.DiskError != "" }
 
 // stopped reports whether RabbitMQ is known to be neither running nor booting on the node.
 func (n Node) stopped() bool { return n.State == AppStopped || n.State == Down }
@@ -208,6 +224,8 @@ type Replica struct {
 	LogPosition int64 `json:"stored,omitempty"`
 	// Lag is the number of committed log entries that an online replica of a quorum queue is missing.
 	Lag int64 `json:"lag,omitempty"`
+	// ReceivingSnapshot is true while the replica copies a snapshot, during which LogPosition does not advance.
+	ReceivingSnapshot bool `json:"receivingSnapshot,omitempty"`
 	// Lost is true if the replica has been missing for some time, even though its node is serving and
 	// has finished recovering its queues. A replica that is slow or could not be queried is not lost.
 	Lost bool `json:"lost"`

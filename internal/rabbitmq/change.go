@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 
 	"warren/internal/rabbitmq/erlang"
@@ -41,10 +42,26 @@ func (c *Client) ChangeReplica(
 	return c.call(ctx, node, function, replicaArgument(queue, member), nil)
 }
 
-// RestartStopped tries once to restart each stopped virtual host and replica on a node. It returns no error
-// for those that do not start, so the caller must observe the outcome.
+// RestartStopped tries once to restart each stopped virtual host and replica on a node. If one of them does
+// not start, that is only an error if the node lacked a resource, so the caller must observe the outcome.
 func (c *Client) RestartStopped(ctx context.Context, node string) error {
-	return erlang.Repair("restart_stopped", nil).Run(ctx, c.Evaluator(node), nil)
+	return restartStopped(ctx, c.Evaluator(node))
+}
+
+// resourceError matches the Erlang errors that say nothing about the data of a replica.
+var resourceError = regexp.MustCompile(`\b(emfile|enfile|enospc|edquot|enomem|erofs|system_limit)\b`)
+
+func restartStopped(ctx context.Context, evaluate erlang.Evaluator) error {
+	var failures []struct{ Error string }
+	if err := erlang.Repair("restart_stopped", nil).Run(ctx, evaluate, &failures); err != nil {
+		return err
+	}
+	for _, failure := range failures {
+		if reason := resourceError.FindString(failure.Error); reason != "" {
+			return fmt.Errorf("the node lacks a resource: %s", reason)
+		}
+	}
+	return nil
 }
 
 // Transfer describes a leadership transfer for a quorum queue.

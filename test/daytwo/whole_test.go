@@ -205,3 +205,64 @@ func testBrokenQueuesAreNamed(t *testing.T, s *sharedStack) {
 	}
 	assert.Equal(t, outputs.Nodes, s.Outputs().Nodes)
 }
+
+//cluster:long
+func TestUpFailsOnReplicasThatItCannotRepair(t *testing.T) {
+	stack := livestack.New(t, map[string]any{"warren:autoRepair": false})
+	s := &sharedStack{Stack: stack, c: openHealthy(t, stack.MustUp()), heartbeat: 30}
+	t.Run("followers never catch up", func(t *testing.T) {
+		s.Stack = stack.ForSubtest(t)
+		testSuspendedFollowers(t, s)
+	})
+	t.Run("a restart would start empty voters", func(t *testing.T) {
+		s.Stack = stack.ForSubtest(t)
+		testEmptyVoters(t, s)
+	})
+}
+
+func testSuspendedFollowers(t *testing.T, s *sharedStack) {
+	for queue, nodes := range map[string][]string{"one": {"rabbit3"}, "both": {"rabbit2", "rabbit3"}} {
+		channel := declareOnFirstNode(t, s, queue, amqp.Table{"x-queue-type": "quorum"})
+		publishConfirmed(t, channel, queue)
+		for _, node := range nodes {
+			s.eval(node, "ok = sys:suspend('%2F_"+queue+"').")
+			defer s.eval(node, "ok = sys:resume('%2F_"+queue+"').")
+		}
+		require.NoError(t, channel.Publish("", queue, false, false, amqp.Publishing{}))
+	}
+
+	output, err := s.Warren("up").CombinedOutput()
+
+	require.Error(t, err, "%s", output)
+	assert.Regexp(t, `"one".* not catching up`, string(output))
+	assert.Regexp(t, `"both".* not catching up`, string(output))
+	assert.NotContains(t, string(output), "deletions are pending", "Pulumi itself succeeds")
+}
+
+func testEmptyVoters(t *testing.T, s *sharedStack) {
+	channel := openConfirmChannel(t, s.c)
+	_, err := channel.QueueDeclare("kept", true, false, false, false,
+		amqp.Table{"x-queue-type": "quorum", "x-queue-leader-locator": "client-local"})
+	require.NoError(t, err)
+	publishConfirmed(t, channel, "kept")
+	s.onReplicas("force_delete_server", "kept", "rabbit2", "rabbit3")
+	s.awaitState(t, func(state plan.State) bool {
+		return len(state.Nodes[1].WithoutData) > 0 && len(state.Nodes[2].WithoutData) > 0
+	})
+	s.changeHeartbeat()
+
+	_, err = s.Up(t.Context())
+
+	const advice = `rabbit_quorum_queue:force_shrink_member_to_current_member(<<"/">>, <<"kept">>).`
+	require.ErrorContains(t, err, "rabbit2 must not be restarted")
+	require.ErrorContains(t, err, advice)
+	for _, node := range []string{"rabbit2", "rabbit3"} {
+		s.eval(node, `undefined = whereis('%2F_kept').`)
+	}
+
+	s.eval("rabbit1", advice)
+	s.MustUp()
+	queue, err := openConfirmChannel(t, s.c).QueueDeclarePassive("kept", true, false, false, false, nil)
+	require.NoError(t, err)
+	assert.Equal(t, 1, queue.Messages)
+}

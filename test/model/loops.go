@@ -403,7 +403,8 @@ func (w *simulation) changeNodes(d *deployment, a plan.Action) {
 // repairBeforeStop advances the repair of the replicas without which the cluster cannot spare node n. It
 // reports whether that repair is in progress.
 func (w *simulation) repairBeforeStop(d *deployment, a plan.Action, n *node) bool {
-	if d.repair == nil && n.serving() && len(a.Unmet(w.observe(d.want, d.desired), d.desired)) > 0 {
+	if d.repair == nil && n.serving() &&
+		plan.NewEvaluator(w.observe(d.want, d.desired), d.desired).NeedsRepairBeforeStop(a, n.name) {
 		d.repair = w.newLoop(plan.ScopeRepair, nil, d.want)
 	}
 	if d.repair == nil || d.repair.state != running || d.repair.steps > quiesceSteps {

@@ -119,13 +119,13 @@ first_not_empty([Find | Rest]) ->
 public(Problem) -> maps:remove(repair, Problem).
 
 stopped_raft_systems() ->
-    Problem = #{kind => 'raft-system-stopped', id => <<>>},
     case node_pulse:stopped_raft_systems() of
         [] ->
             [];
-        [System | _] ->
+        [System | _] = Systems ->
+            Problem = #{kind => 'raft-system-stopped', id => <<>>, onlyMetadata => Systems =:= [coordination]},
             case lists:any(fun is_restarting_raft/1, processes()) of
-                true -> [Problem#{name => System, obstacle => <<"RabbitMQ is restarting it">>}];
+                true -> [Problem#{name => System, restarting => true, obstacle => <<"RabbitMQ is restarting it">>}];
                 false -> [Problem#{name => System}]
             end
     end.

@@ -147,8 +147,8 @@ func (s situation) obstacleTo(p problem) string {
 		return s.DiskError.Error()
 	case s.NoPeerServes && p.isHang():
 		return "no other node is serving clients, so the cause may be outside this node"
-	case s.NoPeerServes && s.LacksData && p.needsNodeRestart():
-		return "the node has no data for one of its replicas, so the other nodes must be serving before it restarts"
+	case s.LacksData && p.needsNodeRestart():
+		return "the node has no data for one of its replicas, so `warren up` must check whether a restart is safe"
 	case s.RestartError != nil && p.needsNodeRestart():
 		return s.RestartError.Error()
 	default:

@@ -31,7 +31,7 @@ func TestWhichProblemsAreRepaired(t *testing.T) {
 		"an unsafe restart": {situation{RestartError: errors.New("over the limit")}, inNode},
 		"no serving peer":   {situation{NoPeerServes: true}, append(inNode, peer.RaftSystemStopped)},
 		"no descriptors":    {situation{Starved: true}, nodeRestarts},
-		"an empty voter":    {situation{LacksData: true, NoPeerServes: true}, inNode},
+		"an empty voter":    {situation{LacksData: true}, inNode},
 		"in a minority":     {situation{InMinority: true}, nodeRestarts},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -100,17 +100,36 @@ func writeDiagnosisGroup(text *strings.Builder, group []doctor.Diagnosis) {
 }
 
 // mergeSteps adds the steps that merged lacks. Each goes before the next step that both lists share, so that
-// a harmless step for the second node is never printed below the last resort for the first.
+// a harmless step for the second node is never printed below the last resort for the first. A command
+// stays below the comment that introduces it.
 func mergeSteps(merged, steps []string) []string {
 	position := len(merged)
-	for _, step := range slices.Backward(steps) {
+	for n, step := range slices.Backward(steps) {
 		if i := slices.Index(merged, step); i >= 0 {
 			position = min(position, i)
-		} else {
-			merged = slices.Insert(merged, position, step)
+			continue
 		}
+		position = min(position, endOfSection(merged, steps[:n+1]))
+		merged = slices.Insert(merged, position, step)
 	}
 	return merged
+}
+
+// endOfSection finds the last comment of steps in merged, and returns the index after the commands that it
+// introduces there. It returns len(merged) if there is no such comment.
+func endOfSection(merged, steps []string) int {
+	isComment := func(step string) bool { return strings.HasPrefix(step, "#") }
+	for _, step := range slices.Backward(steps) {
+		if !isComment(step) {
+			continue
+		}
+		start := slices.Index(merged, step) + 1
+		if length := slices.IndexFunc(merged[start:], isComment); start > 0 && length >= 0 {
+			return start + length
+		}
+		break
+	}
+	return len(merged)
 }
 
 // unseenLines returns the lines that are not in shown.

@@ -264,3 +264,10 @@ func TestMergedStepsKeepTheLastResortLast(t *testing.T) {
 	assert.Equal(t, []string{"# try", "try a", "try b", "# else", "restart a", "restart b"}, mergeSteps(
 		[]string{"# try", "try a", "# else", "restart a"}, []string{"# try", "try b", "# else", "restart b"}))
 }
+
+func TestMergedStepsStayBelowTheirComments(t *testing.T) {
+	hung := []string{"# check", "stats a", "# end", "kill a"}
+	suspended := []string{"# continue", "resume b", "# check", "stats b"}
+	assert.Equal(t, []string{"# continue", "resume b", "# check", "stats a", "stats b", "# end", "kill a"},
+		mergeSteps(hung, suspended))
+}

@@ -94,9 +94,10 @@ func (s *Status) endpoints(outputs topology.Outputs) []endpoint {
 	return endpoints
 }
 
-// tryClients tries every login on every endpoint. It gives up on an endpoint that does not respond.
+// tryClients tries every login on every endpoint. It gives up on an endpoint that does not respond. A
+// login with a limit uses one connection at a time, to leave the others to applications.
 func tryClients(
-	ctx context.Context, config *tls.Config, endpoints []endpoint, logins []login,
+	ctx context.Context, config *tls.Config, endpoints []endpoint, logins []login, isLimited func(login) bool,
 ) []clientFailure {
 	var failures []clientFailure
 	for n, l := range logins {
@@ -105,6 +106,9 @@ func tryClients(
 		var wg sync.WaitGroup
 		for i, e := range endpoints {
 			wg.Go(func() { errs[i] = try(e) })
+			if isLimited(l) {
+				wg.Wait()
+			}
 		}
 		wg.Wait()
 

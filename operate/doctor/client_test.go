@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -55,13 +56,13 @@ func TestRefusalHasTheReasonOfRabbitMQ(t *testing.T) {
 	)
 	endpoints := []endpoint{{name: "rabbit1", url: scriptedBroker(t, start, tune, "", refusal)}}
 	assert.Equal(t, []clientFailure{{"rabbit1", "app", "/", "cannot log in: vhost '/' is down"}},
-		tryClients(t.Context(), nil, endpoints, []login{{"app", "secret", "/"}}))
+		tryClients(t.Context(), nil, endpoints, []login{{"app", "secret", "/"}}, alwaysLimited))
 }
 
 func TestSilentEndpointIsTriedOnce(t *testing.T) {
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 200*time.Millisecond, errNoResponse)
 	defer cancel()
-	failures := tryClients(ctx, nil, []endpoint{{url: scriptedBroker(t)}}, make([]login, 3))
+	failures := tryClients(ctx, nil, []endpoint{{url: scriptedBroker(t)}}, make([]login, 3), alwaysLimited)
 	require.Len(t, failures, 1)
 	assert.Contains(t, failures[0].reason, "no response")
 }
@@ -73,4 +74,28 @@ func TestLoginsCoverEveryUserAndVirtualHost(t *testing.T) {
 	permissions := []permission{{"admin", "/"}, {"admin", "shop"}, {"stranger", "other"}, {"app", "billing"}}
 	assert.Equal(t, []login{{"admin", "a", "/"}, {"app", "b", "shop"}, {"app", "b", "billing"}},
 		chooseLogins(outputs, permissions, func(user string) bool { return user == "app" }))
+}
+
+func alwaysLimited(login) bool { return true }
+
+func TestLimitedLoginUsesOneConnectionAtATime(t *testing.T) {
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer listener.Close()
+	var open atomic.Int32
+	go func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			assert.EqualValues(t, 1, open.Add(1))
+			time.AfterFunc(30*time.Millisecond, func() {
+				open.Add(-1)
+				_ = conn.Close()
+			})
+		}
+	}()
+	e := endpoint{url: "amqp://" + listener.Addr().String()}
+	assert.Len(t, tryClients(t.Context(), nil, []endpoint{e, e, e}, make([]login, 1), alwaysLimited), 3)
 }

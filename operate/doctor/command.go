@@ -1,12 +1,15 @@
 package doctor
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
+	"warren/internal/peer"
 	"warren/internal/plan"
 	"warren/internal/terminal"
 	"warren/operate/cluster"
+	"warren/topology"
 )
 
 // shellCommand quotes words and joins them into a bash command line. A NUL byte cannot be passed as an
@@ -142,24 +145,14 @@ func (e *Examination) anyNode() NodeStatus { return e.peerOf("") }
 
 // peerOf returns any node except the one with the given Erlang node name, preferring a node that responds.
 func (e *Examination) peerOf(nodeName string) NodeStatus {
-	var peer NodeStatus
+	var other NodeStatus
 	for _, node := range e.Status.Nodes {
-		if node.NodeName != nodeName && (peer.Name == "" || node.Responds() && !peer.Responds()) {
-			peer = node
+		if node.NodeName != nodeName && (other.Name == "" || node.Responds() && !other.Responds()) {
+			other = node
 		}
 	}
-	return peer
+	return other
 }
-
-// These Erlang expressions restart the stopped Raft replicas of a node from their files. They never create
-// or delete a replica.
-const (
-	restartQueueReplicas = "[{N, ra:restart_server(quorum_queues, {N, node()})} || " +
-		"Q <- rabbit_amqqueue:list_local_quorum_queues(), {N, _} <- [amqqueue:get_pid(Q)], " +
-		"whereis(N) =:= undefined]."
-	restartCoordination = "[{N, ra:restart_server(coordination, {N, node()})} || " +
-		"{N, _} <- ra_directory:list_registered(coordination), whereis(N) =:= undefined]."
-)
 
 // evalCommand returns a command line that evaluates an Erlang expression on a node. The expression must not
 // contain any name that a client has chosen.
@@ -167,13 +160,74 @@ func evalCommand(node NodeStatus, expression string) string {
 	return dockerExec(node, "rabbitmqctl", "eval", expression)
 }
 
-// restartAsLastResort returns the steps to restart a node that may still be serving some clients.
-func restartAsLastResort(n NodeStatus) []string {
-	return []string{
-		"# If the problem persists, restart one node at a time. Its classic queues lose their transient",
-		"# messages, and any messages over their length limit:",
-		shellCommand("docker", "restart", n.Container),
+// restartStoppedCommands returns the steps that restart the stopped replicas and virtual hosts of a node.
+// Unlike `rabbitmqctl restart_vhost`, node_repair never replaces a replica that has no data with an empty
+// voter, and never starts a replica of an earlier queue with the same name.
+func (e *Examination) restartStoppedCommands(n NodeStatus) []string {
+	isRepairs := func(f topology.FeatureFailure) bool { return f.Feature == topology.FeatureRepairs }
+	if slices.ContainsFunc(e.Status.DisabledFeatures, isRepairs) {
+		return e.restartAsLastResort(n) // The node does not have the module.
 	}
+	return []string{
+		"# Restart what has stopped. Replicas keep their messages. In a stopped virtual host, classic queues",
+		"# come back without their transient messages, and without any messages over their length limit:",
+		evalCommand(n, "node_repair:restart_stopped(null)."),
+	}
+}
+
+// restartVHostCommands returns the steps that bring back a stopped virtual host.
+func (e *Examination) restartVHostCommands(n NodeStatus, vhost string) []string {
+	deploy := []string{
+		"# Resolve what the agent or the log reports. A deployment then rebuilds the replicas that have no",
+		"# data, and starts the virtual host. Do not start it with rabbitmqctl, which can lose messages:",
+		dockerLogs(n.Container), e.upCommand(),
+	}
+	if p, _ := n.agentProblem(peer.VHostStopped, plan.QueueID{VHost: vhost}); isObstructed(p) {
+		return deploy
+	}
+	return append(e.restartStoppedCommands(n), deploy...)
+}
+
+// restartAsLastResort returns the steps to restart a node that may still be serving some clients. The steps
+// for several nodes are safe to paste together, because `warren stop` refuses to stop a second node, and
+// because the command without that check is only shown in a comment.
+func (e *Examination) restartAsLastResort(n NodeStatus) []string {
+	s := &e.Status
+	fix := []string{
+		"# If the problem persists, restart the node. Its classic queues lose their transient messages.",
+	}
+	for _, p := range n.agentReport().Problems {
+		if isObstructed(p) && !p.Exhausted {
+			return append(fix, doNotRestart(n, p.Obstacle))
+		}
+	}
+	down := s.nodeNames(func(other NodeStatus) bool {
+		return other.Name != n.Name && (!other.AMQP || other.WithoutQueues)
+	})
+	if len(down) > 0 {
+		return append(fix, doNotRestart(n, joinNodeNames(down)+" must be serving clients first"))
+	}
+	// `warren stop` needs the list of queues, and a response from each classic queue of the node.
+	queueHangs := slices.ContainsFunc(s.service.inspections[n.Name].Processes, hungProcess.isClassicQueue)
+	if n.Responds() && s.QueuesError == "" && !queueHangs {
+		target := n.Name
+		if len(s.Nodes) == 1 {
+			target = "--all"
+		}
+		return append(fix, shellCommand("warren", "stop", target, "--stack", e.Stack)+" && "+
+			shellCommand("warren", "start", target, "--stack", e.Stack))
+	}
+	restart := e.withEngineOptions([]string{shellCommand("docker", "restart", n.Container)})[0]
+	return append(fix,
+		"# `warren stop` cannot check a node in this state, so messages over a classic queue's length limit",
+		"# are lost too. Restart only one node, and then run the doctor again:",
+		"#   "+restart)
+}
+
+// doNotRestart returns a comment that warns against a restart. The reason is quoted, because it can contain
+// the name of a queue.
+func doNotRestart(n NodeStatus, reason string) string {
+	return fmt.Sprintf("# Do not restart %s yet: %q. Resolve that, and run the doctor again.", n.Name, reason)
 }
 
 // stoppedReplicaNodes returns the nodes that accept clients although their replica of a queue is offline.
@@ -195,11 +249,12 @@ func (e *Examination) restartReplicasCommands(q *plan.Queue) []string {
 	fix := []string{"# Restart the stopped replicas. This deletes nothing:"}
 	switch {
 	case q.Type == plan.Quorum:
+		fix = nil
 		for _, n := range nodes {
-			fix = append(fix, evalCommand(n, restartQueueReplicas))
+			fix = append(fix, difference(e.restartStoppedCommands(n), fix)...)
 		}
 	case e.Status.Series == "3.10": // This series has no command that restarts a stream.
-		fix = restartAsLastResort(nodes[0])
+		fix = e.restartAsLastResort(nodes[0])
 	default:
 		fix = append(fix, queueCommand(nodes[0], q.QueueID, "rabbitmq-streams", "restart_stream", nil))
 	}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"warren/operate/cluster"
+	"warren/topology"
 )
 
 // Diagnosis describes a problem, its impact and how to fix it.
@@ -45,15 +46,13 @@ const (
 // Diagnose returns a diagnosis for each problem in the examination. Causes come before their consequences.
 func Diagnose(e Examination) []Diagnosis {
 	var diagnoses []Diagnosis
-	detectedKinds := map[Kind]bool{LeftByFault: len(e.Leftovers) > 0}
-	if detectedKinds[LeftByFault] {
+	problems := e.Status.Problems()
+	causes := slices.Clone(problems)
+	if len(e.Leftovers) > 0 {
+		causes = append(causes, Problem{Kind: LeftByFault})
 		diagnoses = append(diagnoses, diagnoseLeftovers(e))
 	}
-	problems := e.Status.Problems()
 	diagnoses = append(diagnoses, e.diagnoseMembership(problems)...)
-	for _, p := range problems {
-		detectedKinds[p.Kind] = true
-	}
 	for _, p := range problems {
 		if p.Kind == membershipDiffers {
 			continue // diagnoseMembership has already combined these problems.
@@ -62,7 +61,7 @@ func Diagnose(e Examination) []Diagnosis {
 		diagnoses = append(diagnoses, Diagnosis{
 			Name: string(p.Kind), Severity: p.Severity, Found: p.String(), Means: explanation,
 			Fix:         e.withEngineOptions(fix),
-			Consequence: slices.ContainsFunc(p.causes, func(cause Kind) bool { return detectedKinds[cause] }),
+			Consequence: slices.ContainsFunc(causes, p.isCausedBy),
 		})
 	}
 	slices.SortStableFunc(diagnoses, func(a, b Diagnosis) int { return rank(a) - rank(b) })
@@ -143,7 +142,9 @@ func examine(ctx context.Context, c *cluster.Cluster, findLeftovers FindLeftover
 	}
 	// Measuring how connections are spread is only meaningful if more than one node serves clients.
 	serving := e.Status.nodeNames(func(n NodeStatus) bool { return n.AMQP })
-	if len(serving) > 1 && e.Status.LoadBalancer.Error == "" && len(checked.failures) == 0 {
+	// It takes many connections at once, which applications would lack if there is a limit.
+	_, limited := checked.lowestLimit(c.Outputs().Username, topology.DefaultVirtualHost)
+	if len(serving) > 1 && e.Status.LoadBalancer.Error == "" && len(checked.failures) == 0 && !limited {
 		spread, err := MeasureSpread(ctx, c)
 		if ctx.Err() != nil {
 			return e, context.Cause(ctx)

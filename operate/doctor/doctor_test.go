@@ -186,7 +186,7 @@ func diagnosisTests() []diagnosisTest {
 				e.Status.Nodes[1].AMQP = true
 				e.Status.Nodes[1].LoginRejected = true
 			}},
-		{"node-without-queues", "rabbit2", "docker restart warren-test-rabbit2", func(e *examinationFixture) {
+		{"node-without-queues", "rabbit2", "warren up", func(e *examinationFixture) {
 			takeDownRabbit2(e, "running", true)
 			e.Status.Nodes[1].AMQP = true
 			e.Status.Nodes[1].LoginRejected = true
@@ -268,7 +268,7 @@ func diagnosisTests() []diagnosisTest {
 		}},
 		{"queue-without-leader", "ha_queue", "rabbitmq-queues quorum_status --vhost / -- ha_queue",
 			func(e *examinationFixture) { e.Status.Queues[0].Leader = "" }},
-		{"replica-offline", "on rabbit3 receive nothing", "ra:restart_server", func(e *examinationFixture) {
+		{"replica-offline", "on rabbit3 receive nothing", "restart_stopped", func(e *examinationFixture) {
 			e.Status.Queues[0].Online = e.Status.Queues[0].Online[:2]
 		}},
 		{"too-few-replicas", "has 1 of 3 replicas", "add_member --vhost / -- ha_queue rabbit@rabbit3",

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -36,8 +37,10 @@ var (
 		`missed heartbeats from client|(SERVER|CLIENT) ALERT: Fatal)[^\x1b\n]*`)
 	// routineError matches errors that are part of normal operation: a node that stops, and a client that tests
 	// whether something exists or is in use.
-	routineError = regexp.MustCompile(`connection_forced|resource_locked|in exclusive use|` +
+	routineError = regexp.MustCompile(`connection_forced|in exclusive use|` +
 		`declare caused a channel exception not_found: no `)
+	// erlangPID matches the ID of an Erlang process.
+	erlangPID = regexp.MustCompile(`<\d+\.\d+\.\d+>`)
 	// variablePart matches the parts of an error that differ between its repetitions.
 	variablePart = regexp.MustCompile(`amq\.[\w-]+|\d+`)
 	// fatalLine matches the log lines that can explain why a container has exited.
@@ -45,20 +48,26 @@ var (
 		`cannot allocate|kernel pid terminated|terminating during boot|exited unexpectedly|msg=.?repairing`)
 )
 
-// addLoggedErrors counts the client errors in a log whose lines begin with the engine's timestamps.
+// addLoggedErrors counts the client errors in a log whose lines begin with the engine's timestamps. It
+// omits the errors of the doctor's own connections, whose processes log their name before any error.
 func addLoggedErrors(counted []loggedError, log string) []loggedError {
 	index := map[string]int{}
 	for i, e := range counted {
 		index[variablePart.ReplaceAllString(e.reason, "")] = i
 	}
+	ownProcesses := map[string]bool{}
 	for line := range strings.Lines(log) {
 		timestamp, text, _ := strings.Cut(line, " ")
-		var entry struct{ Msg string }
+		var entry struct{ Msg, PID string }
 		if err := json.Unmarshal([]byte(text), &entry); err == nil { // See warren:logFormat.
 			text = entry.Msg
 		}
+		pid := cmp.Or(entry.PID, erlangPID.FindString(text))
+		if pid != "" && strings.Contains(text, clientName) {
+			ownProcesses[pid] = true
+		}
 		reason := clientError.FindString(text)
-		if reason == "" || routineError.MatchString(reason) {
+		if reason == "" || ownProcesses[pid] || routineError.MatchString(reason) {
 			continue
 		}
 		key := variablePart.ReplaceAllString(reason, "")

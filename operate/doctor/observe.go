@@ -401,14 +401,30 @@ type channel struct {
 	Outstanding int `json:"messages_unconfirmed"`
 	// IdleSince is set once the channel has been idle for a second or more. Reductions measures the CPU work
 	// of the channel's Erlang process.
-	IdleSince  any  `json:"idle_since"`
-	Reductions rate `json:"reductions_details"`
-	Stats      struct {
-		// Publish and Confirm are the total numbers of publishes and confirms.
-		Publish, Confirm int64
-		Published        rate `json:"publish_details"`
-		Confirmed        rate `json:"confirm_details"`
-	} `json:"message_stats"`
+	IdleSince  any          `json:"idle_since"`
+	Reductions rate         `json:"reductions_details"`
+	Stats      messageStats `json:"message_stats"`
+}
+
+// messageStats contains the message counts and rates of a channel.
+type messageStats struct {
+	// Publish and Confirm are the total numbers of publishes and confirms.
+	Publish, Confirm int64
+	Published        rate `json:"publish_details"`
+	Confirmed        rate `json:"confirm_details"`
+	Dropped          rate `json:"drop_unroutable_details"`
+	Returned         rate `json:"return_unroutable_details"`
+	Redelivered      rate `json:"redeliver_details"`
+	Acknowledged     rate `json:"ack_details"`
+}
+
+// UnmarshalJSON also accepts an empty array, which RabbitMQ sends if it has none of the requested columns.
+func (s *messageStats) UnmarshalJSON(data []byte) error {
+	if string(data) == "[]" {
+		return nil
+	}
+	type plain messageStats
+	return json.Unmarshal(data, (*plain)(s))
 }
 
 // rate is a rate per second. Rate covers the last five seconds, and Average the last ten.

@@ -87,6 +87,39 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 		defer ctl(t, node, "clear_policy", "full")
 		follow(t, "queue-full", queue, "list_")
 	})
+	t.Run("quorum queue that was full", func(t *testing.T) {
+		channel := openChannel(t)
+		_, err := channel.QueueDeclare("small", true, false, false, false,
+			amqp.Table{"x-queue-type": "quorum", "x-max-length": 20, "x-overflow": "reject-publish"})
+		require.NoError(t, err)
+		defer ctl(t, node, "delete_queue", "small")
+		for range 21 {
+			require.NoError(t, channel.Publish("", "small", false, false, amqp.Publishing{}))
+		}
+		for range 3 {
+			_, _, err := channel.Get("small", true)
+			require.NoError(t, err)
+		}
+		waitForDiagnosis(t, c, "queue-full")
+	})
+	t.Run("ignored binding", func(t *testing.T) {
+		channel := openChannel(t)
+		for _, exchange := range []string{"amq.direct", "amq.fanout", "amq.topic"} {
+			require.NoError(t, channel.QueueBind(queue, "a.*.#", exchange, false, nil))
+		}
+		ctl(t, node, "eval", `T = rabbit_khepri_route_by_source_key, sys:replace_state(ets:info(T, owner),
+			fun(S) -> ets:delete(T, {{resource, <<"/">>, exchange, <<"amq.direct">>}, <<"a.*.#">>}), S end), ok.`)
+		assert.NotRegexp(t, "fanout|topic", waitForDiagnosis(t, c, "binding-ignored").Found)
+		require.NoError(t, channel.QueueUnbind(queue, "a.*.#", "amq.direct", nil))
+	})
+	t.Run("connection that is blocked without an alarm", func(t *testing.T) {
+		channel := openChannel(t)
+		ctl(t, c.Nodes()[0], "eval",
+			"[P ! {conserve_resources, memory, true} || P <- rabbit_networking:local_connections()].")
+		require.NoError(t, channel.Publish("", "nowhere", false, false, amqp.Publishing{Body: []byte("x")}))
+		follow(t, "publishers-blocked", c.Outputs().Username, "conserve_resources")
+		require.NoError(t, channel.Qos(1, 0, false))
+	})
 	t.Run("stopped virtual host", func(t *testing.T) {
 		for _, n := range c.Nodes() {
 			ctl(t, n, "eval", "catch rabbit_vhosts:disable_reconciliation().")
@@ -94,7 +127,7 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 		ctl(t, node, "eval", `[begin catch exit(element(2, rabbit_vhost_sup_sup:get_vhost_sup(<<"/">>)), kill),
 			timer:sleep(2000) end || _ <- lists:seq(1, 4)].`)
 		assert.Contains(t, waitForDiagnosis(t, c, "client-not-served").Found, "vhost '/' is down")
-		follow(t, "vhost-stopped", "does not repair this", "restart_vhost")
+		follow(t, "vhost-stopped", "does not repair this", "restart_stopped")
 		livetest.WaitHealthy(t, c)
 	})
 	t.Run("stopped replicas", func(t *testing.T) {
@@ -103,7 +136,7 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 		for _, n := range c.Nodes()[:2] {
 			ctl(t, n, "eval", stopReplica)
 		}
-		follow(t, "queue-stopped", queue, "restart_server")
+		follow(t, "queue-stopped", queue, "restart_stopped")
 		livetest.WaitHealthy(t, c)
 	})
 	t.Run("hung write-ahead log", func(t *testing.T) {
@@ -112,7 +145,7 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 	})
 	t.Run("limits", func(t *testing.T) {
 		ctl(t, node, "set_user_limits", c.Outputs().Username, `{"max-channels":0}`)
-		follow(t, "limit-reached", "max-channels", "set_user_limits")
+		follow(t, "client-not-served", "limit", "set_user_limits")
 		ctl(t, node, "eval", "application:set_env(rabbit, connection_max, 0).")
 		follow(t, "client-not-served", "node connection limit", "set_env")
 	})

@@ -46,9 +46,9 @@ type Problem struct {
 	// Detail describes what was observed.
 	Detail string `json:"detail"`
 
-	// explain and causes come from the rule that detected the problem.
-	explain func(*Examination) (explanation string, fix []string)
-	causes  []Kind
+	// explain and isCausedBy come from the rule that detected the problem.
+	explain    func(*Examination) (explanation string, fix []string)
+	isCausedBy func(Problem) bool
 }
 
 // String returns a one-line description. It can contain queue names, so escape it with package terminal
@@ -70,6 +70,8 @@ type rule[Subject any] struct {
 	skipsRemainingRules bool
 	// causes lists the kinds of problem that can cause this one.
 	causes []Kind
+	// isExplainedBy, if it is set, decides whether a particular problem of one of those kinds is a cause.
+	isExplainedBy func(*Status, Subject, Problem) bool
 	// check describes the problem, or returns "" if the subject does not have it.
 	check func(*Status, Subject) string
 	// explain returns the impact of the problem and the commands that fix it.
@@ -96,7 +98,10 @@ func applyRules[Subject any](
 			continue
 		}
 		p.Kind = r.kind
-		p.causes = r.causes
+		p.isCausedBy = func(cause Problem) bool {
+			return slices.Contains(r.causes, cause.Kind) &&
+				(r.isExplainedBy == nil || r.isExplainedBy(s, subject, cause))
+		}
 		p.Severity = Failure
 		if r.isWarning {
 			p.Severity = Warning

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"warren/internal/english"
@@ -72,14 +73,62 @@ func reportedByAgent(kind peer.ProblemKind, description string) func(*Status, No
 	}
 }
 
-func explainStuckNode(_ *Examination, n NodeStatus) (string, []string) {
+// isObstructed reports whether the agent has a reason not to repair a problem that also applies to a person.
+func isObstructed(p peer.Problem) bool {
+	return p.Obstacle != "" && p.Obstacle != "automatic repairs are turned off"
+}
+
+func explainStuckNode(e *Examination, n NodeStatus) (string, []string) {
 	explanation := "The node serves nobody, and is unlikely to recover without a restart. Its data is still " +
 		"on its disk. The agent logs diagnostics before it restarts a node."
+	for _, kind := range []peer.ProblemKind{peer.VMFrozen, peer.BootStalled} {
+		p, _ := n.agentProblem(kind, plan.QueueID{})
+		// The agent of a cluster's only node would wait for another node forever.
+		waitsInVain := len(e.Status.Nodes) == 1 && strings.HasPrefix(p.Obstacle, "no other node")
+		if isObstructed(p) && !waitsInVain {
+			return explanation, []string{
+				dockerLogs(n.Container), doNotRestart(n, p.Obstacle),
+				"# If that is not possible, see docs/troubleshooting.md#a-node-cannot-be-restarted-safely",
+			}
+		}
+	}
 	return explanation, []string{
 		dockerLogs(n.Container),
-		"# Start any other nodes that are down. If the agent does not restart this node, or you cannot wait:",
+		"# Start any other nodes that are down. If the agent does not restart this node, do so yourself. Its",
+		"# classic queues lose their transient messages, and any messages over their length limit:",
 		shellCommand("docker", "restart", "-t", "10", n.Container),
 	}
+}
+
+// lackedResource returns the limit at which the node leaves new clients waiting, if it has reached one. The
+// limits at which RabbitMQ tells clients the reason are covered by clientRules.
+func (s *Status) lackedResource(n NodeStatus) string {
+	// The agent misses a lack of file descriptors if one happens to be free when it checks.
+	failed := slices.ContainsFunc(s.service.failures,
+		func(f clientFailure) bool { return f.endpoint == n.Name })
+	if failed && slices.Contains(s.service.outOfDescriptors, n.Name) {
+		return "file descriptors"
+	}
+	name := n.agentReport().Impairment.Limit
+	return reportIf(nodeLimits[name] == nil, "%s", name)
+}
+
+func explainFullNode(e *Examination, n NodeStatus) (string, []string) {
+	fix := []string{"# Fix or restart the application with the most connections. Most likely, it has a leak."}
+	switch e.Status.lackedResource(n) {
+	case "ranch_connection_max":
+		fix = append(fix, "# This makes room for more connections until the node restarts:",
+			evalCommand(n, "[ranch:set_max_connections(L, Max + 1000) || {L, #{protocol := rabbit_connection_sup, "+
+				"max_connections := Max}} <- maps:to_list(ranch:info()), is_integer(Max)]."))
+	case "file descriptors":
+		fix = append(fix, "# If the container allows more open files, this raises the node's limit to match:",
+			shellCommand("docker", "exec", "-u", "rabbitmq", n.Container, "bash", "-c",
+				"for p in $(pidof beam.smp); do prlimit --pid $p --nofile=$(ulimit -Hn):; done"))
+	}
+	return "New connections to this node wait without an error, or are dropped.", append(fix,
+		"# If you cannot reach the application, close its connections in the management UI. That requeues its",
+		"# unacknowledged messages, and deletes its exclusive and auto-delete queues. Then check again:",
+		e.doctorCommand())
 }
 
 // crashes reports whether the node has recently run out of memory or exited repeatedly.
@@ -117,13 +166,10 @@ var agentRules = []rule[onNode[peer.Problem]]{
 			return reportIf(p.item.Kind == peer.VHostStopped, "the virtual host %q has stopped%s", p.item.VHost,
 				p.node.repairNote(p.item.Kind, plan.QueueID{VHost: p.item.VHost, Name: p.item.Name}))
 		},
-		explain: func(_ *Examination, p onNode[peer.Problem]) (string, []string) {
+		explain: func(e *Examination, p onNode[peer.Problem]) (string, []string) {
 			explanation := "The node refuses the clients of this virtual host, and its classic queues there are " +
-				"down. Restarting the virtual host deletes nothing."
-			return explanation, []string{
-				dockerExec(p.node, "rabbitmqctl", "restart_vhost", "--vhost", p.item.VHost),
-				"# If it stops again, the log shows why:", dockerLogs(p.node.Container),
-			}
+				"down."
+			return explanation, e.restartVHostCommands(p.node, p.item.VHost)
 		},
 	},
 	{
@@ -134,13 +180,10 @@ var agentRules = []rule[onNode[peer.Problem]]{
 				"its replica of %s has stopped%s", raftGroup{Name: p.item.Name},
 				p.node.repairNote(p.item.Kind, plan.QueueID{Name: p.item.Name}))
 		},
-		explain: func(_ *Examination, p onNode[peer.Problem]) (string, []string) {
+		explain: func(e *Examination, p onNode[peer.Problem]) (string, []string) {
 			explanation := "A node needs the metadata store to declare anything and to learn of new queues, " +
 				"bindings and users. It needs the stream coordinator to serve the clients of streams."
-			return explanation, append([]string{
-				"# Restart the stopped replica. This closes no connection and deletes nothing:",
-				evalCommand(p.node, restartCoordination),
-			}, restartAsLastResort(p.node)...)
+			return explanation, append(e.restartStoppedCommands(p.node), e.restartAsLastResort(p.node)...)
 		},
 	},
 }

@@ -168,17 +168,26 @@ var nodeRules = []rule[NodeStatus]{
 			note := n.repairNote(peer.RaftSystemStopped, plan.QueueID{})
 			return reportIf(n.WithoutQueues || note != "", "is running without its queues%s", note)
 		},
-		explain: func(_ *Examination, n NodeStatus) (string, []string) {
+		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			explanation := "The node's queue replicas have stopped, usually because its disk was full or had " +
 				"errors. " +
 				"Their data is still on the disk. Until the node is restarted, it cannot confirm messages and may " +
 				"reject every login."
 			return explanation, []string{
 				dockerLogs(n.Container),
-				"# Once the disk works and has free space, restart the node:",
-				shellCommand("docker", "restart", n.Container),
+				"# Resolve what the agent reports, and make sure that the disk works and has free space. If the",
+				"# agent does not restart the node then, a deployment does so, after checking that this is safe:",
+				e.upCommand(),
 			}
 		},
+	},
+	{
+		kind: "node-full",
+		check: func(s *Status, n NodeStatus) string {
+			return reportIf(s.lackedResource(n) != "", "has reached a limit (%s), and accepts no more clients%s",
+				s.lackedResource(n), s.topUsersOn(n))
+		},
+		explain: explainFullNode,
 	},
 	{
 		kind: "management-refuses",
@@ -255,18 +264,18 @@ var nodeRules = []rule[NodeStatus]{
 	},
 	{
 		kind: "management-silent", skipsRemainingRules: true,
-		causes: append([]Kind{"certificate-refused"}, nodeUnavailableKinds...),
+		causes: append([]Kind{"certificate-refused", "node-full"}, nodeUnavailableKinds...),
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.unresponsive() && n.AMQP, "the management API does not respond: %s", n.Error)
 		},
-		explain: func(_ *Examination, n NodeStatus) (string, []string) {
+		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			explanation := "The node accepts AMQP clients, but its management API does not respond in time. The " +
 				"node is " +
 				"either overloaded or still waiting for a peer that is down."
 			return explanation, append([]string{
 				"# Check again in a minute. If the problem persists:",
 				dockerExec(n, "rabbitmq-diagnostics", "check_running"),
-			}, restartAsLastResort(n)...)
+			}, e.restartAsLastResort(n)...)
 		},
 	},
 	{
@@ -301,7 +310,7 @@ var nodeRules = []rule[NodeStatus]{
 	{
 		kind: "node-impaired",
 		causes: []Kind{"client-not-served", "vhost-stopped", "coordination-stopped", "replica-offline",
-			"queue-stopped", "queue-half-deleted"},
+			"queue-stopped", "queue-half-deleted", "node-full"},
 		check: func(_ *Status, n NodeStatus) string {
 			i := n.agentReport().Impairment
 			return reportIf(i != peer.Impairment{}, "cannot serve all clients%s%s%s",

@@ -28,7 +28,9 @@ var classicRules = []rule[*plan.Queue]{
 			for _, node := range e.Status.Nodes {
 				if slices.Contains(hostingNodes(q), plan.NodeName(node.NodeName)) {
 					fix = append(fix, dockerLogs(node.Container))
-					fix = append(fix, restartAsLastResort(node)...)
+					if node.AMQP {
+						fix = append(fix, e.restartAsLastResort(node)...)
+					}
 				}
 			}
 			return monitoring.RunbookQueueDown, fix

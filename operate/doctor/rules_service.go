@@ -43,6 +43,11 @@ func (s *Status) serviceProblems() (problems []Problem) {
 		problems = applyOnNode(problems, s, inspectionRules, n, []inspection{inside})
 		for _, q := range inside.Queues {
 			problems = applyRules(problems, s, loadRules, q, problemOfQueue(q.QueueID))
+			problems = applyRules(problems, s, ownerRules, onNode[queueLoad]{n, q}, problemOfQueue(q.QueueID))
+		}
+		for _, c := range inside.Starved {
+			problems = applyRules(problems, s, deliveryRules, onNode[stuckConsumer]{n, c},
+				problemOfQueue(c.QueueID))
 		}
 		for _, c := range inside.Consumers {
 			problems = applyRules(problems, s, consumerRules, onNode[stuckConsumer]{n, c},
@@ -76,8 +81,9 @@ var clientRules = []rule[clientFailure]{{
 	kind: "client-not-served",
 	causes: []Kind{
 		"vhost-stopped", "limit-reached", "vm-frozen", NodeWithoutQueues, "management-refuses", "process-hung",
-		"certificate-refused", "coordination-stopped", "partition",
+		"certificate-refused", "coordination-stopped", "partition", "node-full",
 	},
+	isExplainedBy: explainsFailure,
 	check: func(s *Status, f clientFailure) string {
 		return fmt.Sprintf("user %q in virtual host %q %s", f.user, f.vhost, f.reason) +
 			reportIf(strings.Contains(f.reason, "limit"), "%s", s.topUsers(anyConnection))
@@ -86,6 +92,33 @@ var clientRules = []rule[clientFailure]{{
 		return "The doctor connected as an application does, and was not served.", e.clientFix(f)
 	},
 }}
+
+// mentions reports whether the reason for the failure contains any of the texts.
+func (f clientFailure) mentions(texts ...string) bool {
+	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(f.reason, text) })
+}
+
+// explainsFailure reports whether a problem concerns the node, user or virtual host of a failed test
+// connection, and fits RabbitMQ's reason.
+func explainsFailure(s *Status, f clientFailure, cause Problem) bool {
+	isDirect := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Name == f.endpoint })
+	sameNode := !isDirect || cause.Subject == f.endpoint
+	switch cause.Kind {
+	case "limit-reached":
+		return f.mentions("limit") && !f.mentions("node connection limit", "on node", "in cluster") &&
+			(cause.Subject == "user "+f.user || cause.Subject == "virtual host "+f.vhost)
+	case "vhost-stopped":
+		return sameNode && f.mentions("' is down")
+	case "management-refuses":
+		return sameNode && f.user == s.Username
+	case "certificate-refused":
+		return f.mentions("tls", "x509")
+	case NodeWithoutQueues, "coordination-stopped":
+		return sameNode
+	default:
+		return sameNode && !f.mentions("limit", "refused for user", "password", "ACCESS_REFUSED")
+	}
+}
 
 // nodeLimits maps RabbitMQ's settings that can be raised at run time to the errors that they cause. Each
 // pattern captures the value of the setting.
@@ -119,24 +152,27 @@ func (e *Examination) clientFix(f clientFailure) []string {
 		return append(fix,
 			"# To keep a higher limit, set warren:connectionMax or warren:rabbitmqConf, and deploy.")
 	}
-	mentions := func(texts ...string) bool {
-		return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(f.reason, text) })
+	if l, closed := e.Status.service.closingLimit(f.user, f.vhost); closed && f.mentions("limit") {
+		return []string{
+			"# A limit of 0 keeps this user out. Unless that is intended, raise it:", e.raiseCommand(l),
+		}
 	}
 	logs := shellCommand("warren", "logs", "--since", "5m", "--stack", e.Stack)
 	switch {
-	case mentions("' is down") && i >= 0:
-		return []string{dockerExec(nodes[0], "rabbitmqctl", "restart_vhost", "--vhost", f.vhost)}
-	case mentions("limit", "' is down", "has blocked"):
+	case f.mentions("' is down") && i >= 0:
+		return e.restartVHostCommands(nodes[0], f.vhost)
+	case f.mentions("limit", "' is down", "has blocked"):
 		return []string{logs}
-	case mentions("refused for user", "password", "ACCESS_REFUSED", "not found"):
+	case f.mentions("refused for user", "password", "ACCESS_REFUSED", "not found"):
 		return []string{
 			logs, dockerExec(e.anyNode(), "rabbitmqctl", "list_user_permissions", "--", f.user),
 			"# If a user, password, permission or virtual host was changed by hand, deploy to restore it:",
 			e.upCommand(),
 		}
+	case strings.HasPrefix(f.reason, "cannot connect"):
+		return []string{"# Check the network and any firewall between this machine and that address:", logs}
 	case i >= 0:
-		return append([]string{"# Check the log, and any firewall between this machine and the node:", logs},
-			restartAsLastResort(nodes[0])...)
+		return append([]string{"# Check the log:", logs}, e.restartAsLastResort(nodes[0])...)
 	}
 	return []string{"# Fix any problems of the nodes first. Then check the log and any firewall:", logs}
 }
@@ -144,13 +180,16 @@ func (e *Examination) clientFix(f clientFailure) []string {
 // waitsForAnother reports whether the process is only waiting for a response from another process.
 func (p hungProcess) waitsForAnother() bool { return len(p.Stack) > 0 && p.Stack[0] == "gen:do_call" }
 
+func (p hungProcess) isClassicQueue() bool { return p.Queue.Name != "" && p.Module != "ra_server_proc" }
+
 func (p hungProcess) String() string {
 	name := cmp.Or(p.Name, p.Module)
 	if p.Queue.Name != "" {
 		name = "queue " + QueueName(p.Queue)
 	}
-	return fmt.Sprintf("the process %s (%s) does not respond, and has %s waiting; it is in %s", p.PID, name,
-		english.Plural(p.Mailbox, "request"), strings.Join(p.Stack, " < "))
+	return fmt.Sprintf("the process %s (%s) does not respond, and has %s waiting%s", p.PID, name,
+		english.Plural(p.Mailbox, "request"),
+		reportIf(len(p.Stack) > 0, "; it is in %s", strings.Join(p.Stack, " < ")))
 }
 
 var processRules = []rule[onNode[hungProcess]]{
@@ -186,7 +225,7 @@ var processRules = []rule[onNode[hungProcess]]{
 	},
 }
 
-func explainHungProcess(_ *Examination, p onNode[hungProcess]) (string, []string) {
+func explainHungProcess(e *Examination, p onNode[hungProcess]) (string, []string) {
 	explanation := "A part of RabbitMQ has not responded for ten seconds. Clients that depend on it wait " +
 		"without an error. It is stuck, or its node's CPU or disk is overloaded. Agents do not repair this."
 	pid := fmt.Sprintf("list_to_pid(%q)", p.item.PID)
@@ -194,16 +233,22 @@ func explainHungProcess(_ *Examination, p onNode[hungProcess]) (string, []string
 		shellCommand("docker", "stats", "--no-stream", p.node.Container)}
 	switch {
 	case p.item.Suspended:
-		return explanation, []string{
+		// The shared step keeps this one first if it is printed together with the steps for other processes.
+		return explanation, append([]string{
 			"# The process was suspended. Let it continue:", evalCommand(p.node, "sys:resume("+pid+")."),
-		}
+		}, fix...)
+	case p.item.isClassicQueue() && !p.item.waitsForAnother():
+		fix = append(fix,
+			"# End the queue's process, which RabbitMQ then restarts. Only a durable queue keeps its messages,",
+			"# and only those that are persistent and within its length limit:",
+			evalCommand(p.node, "exit("+pid+", kill)."))
 	case p.item.Module == "ra_server_proc" || p.item.Module == "ra_log_wal":
 		fix = append(fix, "# End the process. RabbitMQ restarts it from its files, with all confirmed messages:",
 			evalCommand(p.node, "exit("+pid+", kill)."))
 	case p.item.Module == "rabbit_channel" || p.item.Module == "rabbit_reader":
 		fix = append(fix, closeConnectionWarning, evalCommand(p.node, "exit("+pid+", kill)."))
 	}
-	return explanation, append(fix, restartAsLastResort(p.node)...)
+	return explanation, append(fix, e.restartAsLastResort(p.node)...)
 }
 
 const closeConnectionWarning = "# This disconnects the client, and requeues its unacknowledged messages. " +
@@ -226,12 +271,12 @@ var groupRules = []rule[onNode[raftGroup]]{{
 	causes: append([]Kind{"process-hung", "process-missing", "coordination-stopped", "queue-without-leader"},
 		nodeUnavailableKinds...),
 	check: func(_ *Status, g onNode[raftGroup]) string { return g.item.String() + " makes no progress" },
-	explain: func(_ *Examination, g onNode[raftGroup]) (string, []string) {
+	explain: func(e *Examination, g onNode[raftGroup]) (string, []string) {
 		explanation := "For ten seconds, the leader was unreachable or could not store anything on a majority " +
 			"of the replicas. Clients wait for their confirms and declarations."
 		return explanation, append([]string{
 			"# Look for a stalled disk, or for a network problem between the nodes:", dockerLogs(g.node.Container),
-		}, restartAsLastResort(g.node)...)
+		}, e.restartAsLastResort(g.node)...)
 	},
 }}
 
@@ -242,9 +287,22 @@ var inspectionRules = []rule[onNode[inspection]]{
 		check: func(_ *Status, i onNode[inspection]) string {
 			return reportIf(len(i.item.Missing) > 0, "is running without %s", strings.Join(i.item.Missing, ", "))
 		},
-		explain: func(_ *Examination, i onNode[inspection]) (string, []string) {
+		explain: func(e *Examination, i onNode[inspection]) (string, []string) {
 			return "An essential part of RabbitMQ has stopped, and RabbitMQ has not restarted it.",
-				append([]string{dockerLogs(i.node.Container)}, restartAsLastResort(i.node)...)
+				append([]string{dockerLogs(i.node.Container)}, e.restartAsLastResort(i.node)...)
+		},
+	},
+	{
+		kind: "binding-ignored",
+		check: func(_ *Status, i onNode[inspection]) string {
+			return reportIf(len(i.item.Routes) > 0, "does not route messages %s", strings.Join(i.item.Routes, ", "))
+		},
+		explain: func(e *Examination, i onNode[inspection]) (string, []string) {
+			explanation := "A binding exists, but is missing from this node's routing table. Messages that are " +
+				"published on this node are confirmed, but do not reach the binding's destination."
+			return explanation, append([]string{
+				"# If you can pause the publishers, delete the binding in the management UI, and add it again.",
+			}, e.restartAsLastResort(i.node)...)
 		},
 	},
 	{
@@ -273,17 +331,25 @@ var loadRules = []rule[queueLoad]{{
 			reportIf(q.Rejects && q.MaxLength >= 0 && length >= q.MaxLength, full,
 				english.Plural(length, "message"), q.MaxLength, note),
 			reportIf(q.Rejects && q.MaxBytes >= 0 && withAnotherMessage > q.MaxBytes, full,
-				FormatBytes(int64(q.ReadyBytes)), FormatBytes(int64(q.MaxBytes)), note))
+				FormatBytes(int64(q.ReadyBytes)), FormatBytes(int64(q.MaxBytes)), note),
+			reportIf(q.Blocking,
+				"was full, and rejects messages until it is down to 80%% of its limit: it has %s%s",
+				english.Plural(length, "message"), note))
 	},
 	explain: func(e *Examination, q queueLoad) (string, []string) {
 		explanation := "Publishers get a negative confirm for every message that is routed to this queue. " +
-			"Publishers that do not use confirms lose those messages."
-		return explanation, []string{
+			"Publishers that do not use confirms lose those messages. A quorum queue keeps rejecting until it is " +
+			"down to 80% of its limit."
+		var fix []string
+		if q.DeadLettered > 0 {
+			fix = append(e.redeclareCommands(),
+				"# The dead-letter exchange needs a binding to a queue with room. RabbitMQ retries within minutes.")
+		}
+		return explanation, append(fix,
 			"# Start or add consumers. To make room at once, raise the limit in the policy that sets it:",
 			dockerExec(e.anyNode(), "rabbitmqctl", "list_policies", "--vhost", q.VHost),
 			dockerExec(e.anyNode(), "rabbitmqctl", "list_operator_policies", "--vhost", q.VHost),
-			"# A limit in the queue's arguments cannot be raised. In that case, see `warren move-queue --help`.",
-		}
+			"# A limit in the queue's arguments cannot be raised. In that case, see `warren move-queue --help`.")
 	},
 }}
 
@@ -302,10 +368,58 @@ var consumerRules = []rule[onNode[stuckConsumer]]{{
 			"application hangs or does not acknowledge. Requeuing a message counts toward its delivery limit."
 		return explanation, []string{
 			"# Start another consumer, and restart the application. If you cannot reach it, continue here.",
-			closeConnectionWarning,
-			evalCommand(c.node,
-				fmt.Sprintf(`rabbit_networking:close_connection(list_to_pid(%q), "stuck consumer").`,
-					c.item.Connection)),
+			closeConnectionWarning, closeConnectionCommand(c.node, c.item.Connection),
+		}
+	},
+}}
+
+// closeConnectionCommand returns a command line that closes a connection. The ID of the connection's process
+// is only valid on the node that has reported it.
+func closeConnectionCommand(n NodeStatus, pid string) string {
+	return evalCommand(n,
+		fmt.Sprintf(`rabbit_networking:close_connection(list_to_pid(%q), "closed by an operator").`, pid))
+}
+
+var deliveryRules = []rule[onNode[stuckConsumer]]{{
+	kind:   "queue-not-delivering",
+	causes: []Kind{"queue-without-leader", "queue-stopped", "replica-offline"},
+	isExplainedBy: func(_ *Status, c onNode[stuckConsumer], cause Problem) bool {
+		return cause.Queue == c.item.QueueID
+	},
+	check: func(_ *Status, c onNode[stuckConsumer]) string {
+		return fmt.Sprintf("has ready messages, but delivers none to an idle consumer of user %q (channel %s)",
+			c.item.User, c.item.Channel)
+	},
+	explain: func(_ *Examination, c onNode[stuckConsumer]) (string, []string) {
+		explanation := "The queue serves none of its consumers. This happens, for example, when all of them " +
+			"have exceeded the consumer timeout, and have not subscribed again."
+		return explanation, []string{
+			"# Restart the consumers. If you cannot reach them, continue here.",
+			closeConnectionWarning, closeConnectionCommand(c.node, c.item.Connection),
+		}
+	},
+}}
+
+// ownerRules only cover owners without heartbeats. RabbitMQ disconnects any other owner that has died, and
+// applications use exclusive queues as locks on purpose.
+var ownerRules = []rule[onNode[queueLoad]]{{
+	kind: "queue-locked", isWarning: true,
+	check: func(s *Status, q onNode[queueLoad]) string {
+		isRefusal := func(e loggedError) bool {
+			return strings.Contains(e.reason,
+				fmt.Sprintf("locked queue '%s' in vhost '%s'", q.item.Name, q.item.VHost))
+		}
+		owner := q.item.SilentOwner
+		return reportIf(owner.Connection != "" && slices.ContainsFunc(s.service.loggedErrors, isRefusal),
+			"refuses clients, because it is exclusive to the connection %s of user %q, which has no heartbeats",
+			owner.Name, owner.User)
+	},
+	explain: func(_ *Examination, q onNode[queueLoad]) (string, []string) {
+		explanation := "Without heartbeats, a connection can outlive its client, and keep the client's " +
+			"successor from declaring the queue. Enable heartbeats in the application."
+		return explanation, []string{
+			"# Continue only if that client is gone, and if nobody needs the messages in its queue.",
+			closeConnectionWarning, closeConnectionCommand(q.node, q.item.SilentOwner.Connection),
 		}
 	},
 }}
@@ -314,29 +428,39 @@ var limitRules = []rule[limit]{{
 	kind: "limit-reached",
 	check: func(s *Status, l limit) string {
 		used, byWhom := s.usageOf(l)
-		return reportIf(l.Value[l.key] >= 0 && used >= l.Value[l.key],
+		// A limit of 0 is not used up. It closes a user or virtual host on purpose.
+		return reportIf(l.Value[l.key] > 0 && used >= l.Value[l.key],
 			"has reached its limit %s, with %d of %d%s",
 			l.key, used, l.Value[l.key], byWhom)
 	},
 	explain: func(e *Examination, l limit) (string, []string) {
-		// The command replaces all limits, so it has to repeat the others.
-		values := maps.Clone(l.Value)
-		for key, value := range values {
-			if used, _ := e.Status.usageOf(limit{l.limits, key}); value >= 0 && used >= value {
-				values[key] = raised(used)
-			}
-		}
-		definition, _ := json.Marshal(values) // A map of numbers can always be encoded.
-		command := []string{"rabbitmqctl", "set_vhost_limits", "--vhost", l.VHost, string(definition)}
-		if l.User != "" {
-			command = []string{"rabbitmqctl", "set_user_limits", "--", l.User, string(definition)}
-		}
 		return "RabbitMQ refuses whatever would exceed the limit. Often, an application has a leak.", []string{
 			"# This raises the limit at once. Then fix the application, or update your definitions files:",
-			dockerExec(e.anyNode(), command...),
+			e.raiseCommand(l),
 		}
 	},
 }}
+
+// raiseCommand returns a command line that raises a limit, and any other limits that are used up with it.
+func (e *Examination) raiseCommand(l limit) string {
+	// The command replaces all limits, so it has to repeat the others.
+	values := maps.Clone(l.Value)
+	for key, value := range values {
+		if used, _ := e.Status.usageOf(limit{l.limits, key}); key == l.key || value > 0 && used >= value {
+			values[key] = raised(used)
+		}
+	}
+	definition, _ := json.Marshal(values) // A map of numbers can always be encoded.
+	if l.User != "" {
+		return dockerExec(e.anyNode(), "rabbitmqctl", "set_user_limits", "--", l.User, string(definition))
+	}
+	return dockerExec(e.anyNode(), "rabbitmqctl", "set_vhost_limits", "--vhost", l.VHost, string(definition))
+}
+
+// unblockConnections tells a node's blocked connections that the alarms have ended, if that is true.
+const unblockConnections = "[rabbit_reader:conserve_resources(P, R, {true, false, node()}) || " +
+	"rabbit_alarm:get_alarms() =:= [], P <- rabbit_networking:local_connections(), " +
+	"{_, M} <- ets:lookup(connection_metrics, P), {state, blocked} <- M, R <- [memory, disk]]."
 
 // usersOfChannels returns a clause that names the users of the channels that match, or "" if none does.
 func (s *Status) usersOfChannels(matches func(channelRates) bool) string {
@@ -359,11 +483,18 @@ var trafficRules = []rule[struct{}]{
 			return reportIf(users != "", "RabbitMQ has blocked connections that publish%s", users)
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
-			return "A memory or disk alarm blocks publishers, and the consumers that share their connections.",
-				[]string{
-					dockerExec(e.anyNode(), "rabbitmq-diagnostics", "alarms"),
-					"# If there is no alarm and the problem persists, have the applications reconnect.",
+			fix := []string{
+				dockerExec(e.anyNode(), "rabbitmq-diagnostics", "alarms"),
+				"# If there is no alarm, the connections have missed its end. This unblocks them, and loses nothing:",
+			}
+			for _, n := range e.Status.Nodes {
+				isBlocked := func(c clientConnection) bool { return c.Node == n.NodeName && c.State == "blocked" }
+				if slices.ContainsFunc(e.Status.service.connections, isBlocked) {
+					fix = append(fix, evalCommand(n, unblockConnections))
 				}
+			}
+			return "A memory or disk alarm blocks publishers, and the consumers that share their connections.",
+				append(fix, "# If the problem persists, have the applications reconnect.")
 		},
 	},
 	{
@@ -411,7 +542,8 @@ var logRules = []rule[loggedError]{{
 	causes: []Kind{"client-not-served", "limit-reached", "queue-down", "queue-stopped", "queue-without-leader"},
 	check: func(s *Status, e loggedError) string {
 		ago := s.Time.Sub(e.last)
-		return reportIf(e.count >= 3 && ago < errorWindow/3,
+		isLock := strings.Contains(e.reason, "resource_locked") // See ownerRules.
+		return reportIf(e.count >= 3 && ago < errorWindow/3 && !isLock,
 			"clients got this error %d times in the last minute, most recently %s ago: %.400s", e.count,
 			ago.Round(time.Second), e.reason)
 	},

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -76,6 +77,8 @@ type service struct {
 	channels     []channelRates
 	limits       []limits
 	loggedErrors []loggedError
+	// outOfDescriptors lists the nodes that have recently logged a lack of file descriptors.
+	outOfDescriptors []string
 	// unchecked describes each check that could not be made, with the reason.
 	unchecked []string
 }
@@ -94,6 +97,10 @@ type inspection struct {
 	// Deleted lists the quorum queues of which the node is known to have no data.
 	Deleted   []plan.QueueID
 	Consumers []stuckConsumer
+	// Starved lists the idle consumers of the queues that have ready messages, but deliver none.
+	Starved []stuckConsumer
+	// Routes describes the bindings that exist, but that the node does not use.
+	Routes []string
 	// Links lists the shovels and federation links that are not running.
 	Links []string
 	// Sizes is only measured on a node that is short of memory or disk space.
@@ -129,6 +136,10 @@ type queueLoad struct {
 	MaxLength, MaxBytes int
 	// Rejects is true if the queue rejects new messages when it is full.
 	Rejects bool
+	// Blocking is true if a quorum queue has told publishers that it is full, and has not yet revoked that.
+	Blocking bool
+	// SilentOwner is set for an exclusive queue whose connection has no heartbeats.
+	SilentOwner struct{ Connection, Name, User string }
 }
 
 // stuckConsumer is a channel that has held messages of a queue for long, and settled none during the check.
@@ -155,13 +166,7 @@ type clientConnection struct {
 // channelRates describes what happens to the messages of a channel.
 type channelRates struct {
 	User, VHost string
-	Stats       struct {
-		Published    rate `json:"publish_details"`
-		Dropped      rate `json:"drop_unroutable_details"`
-		Returned     rate `json:"return_unroutable_details"`
-		Redelivered  rate `json:"redeliver_details"`
-		Acknowledged rate `json:"ack_details"`
-	} `json:"message_stats"`
+	Stats       messageStats `json:"message_stats"`
 }
 
 // limits contains the limits of either a user or a virtual host, such as "max-connections".
@@ -196,7 +201,6 @@ type serviceCheck struct {
 
 func checkService(ctx context.Context, c *cluster.Cluster, s *Status) service {
 	check := serviceCheck{cluster: c, status: s, service: service{inspections: map[string]inspection{}}}
-	var vhostLimits, userLimits []limits
 	var wg sync.WaitGroup
 	for _, n := range s.Nodes {
 		if n.AMQP {
@@ -205,8 +209,6 @@ func checkService(ctx context.Context, c *cluster.Cluster, s *Status) service {
 		}
 	}
 	wg.Go(func() { check.connect(ctx) })
-	wg.Go(func() { check.list(ctx, "vhost-limits", "", &vhostLimits) })
-	wg.Go(func() { check.list(ctx, "user-limits", "", &userLimits) })
 	wg.Go(func() { check.list(ctx, "channels", "?columns=user,vhost,message_stats", &check.channels) })
 	wg.Go(func() {
 		check.list(ctx, "connections", "?columns=node,user,vhost,state,channels,user_provided_name",
@@ -214,7 +216,6 @@ func checkService(ctx context.Context, c *cluster.Cluster, s *Status) service {
 	})
 	wg.Wait()
 
-	check.limits = slices.Concat(vhostLimits, userLimits)
 	check.connections = slices.DeleteFunc(check.connections,
 		func(c clientConnection) bool { return c.Name == clientName })
 	slices.Sort(check.unchecked)
@@ -257,9 +258,22 @@ func (c *serviceCheck) connect(ctx context.Context) {
 		})
 		return hasPermissions || listed && !hasTags
 	}
+	var vhostLimits, userLimits []limits
+	limitsKnown := listed && c.list(ctx, "vhost-limits", "", &vhostLimits) &&
+		c.list(ctx, "user-limits", "", &userLimits)
+	c.limits = slices.Concat(vhostLimits, userLimits)
+	isLimited := func(l login) bool {
+		_, found := c.lowestLimit(l.user, l.vhost)
+		return found || !limitsKnown
+	}
+	// A virtual host that was closed on purpose is only tried if a URL in the stack outputs names it.
+	open := slices.DeleteFunc(slices.Clone(permissions), func(p permission) bool {
+		_, closed := c.closingLimit(p.User, p.VHost)
+		return closed
+	})
 	outputs := c.cluster.Outputs()
-	logins := chooseLogins(outputs, permissions, isClient)
-	c.failures = tryClients(ctx, c.cluster.TLS(), c.status.endpoints(outputs), logins)
+	logins := chooseLogins(outputs, open, isClient)
+	c.failures = tryClients(ctx, c.cluster.TLS(), c.status.endpoints(outputs), logins, isLimited)
 }
 
 func isManagementTag(tag string) bool {
@@ -303,4 +317,7 @@ func (c *serviceCheck) readLog(ctx context.Context, n NodeStatus) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.loggedErrors = addLoggedErrors(c.loggedErrors, log)
+	if strings.Contains(log, "emfile") || strings.Contains(log, "out of file descriptors") {
+		c.outOfDescriptors = append(c.outOfDescriptors, n.Name)
+	}
 }

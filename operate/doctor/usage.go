@@ -83,6 +83,27 @@ func (l limit) appliesTo(c clientConnection) bool {
 	return l.User != "" && c.User == l.User || l.VHost != "" && c.VHost == l.VHost
 }
 
+// lowestLimit returns the lowest limit on the connections or channels of a user in a virtual host.
+func (s *service) lowestLimit(user, vhost string) (lowest limit, found bool) {
+	for _, all := range s.limits {
+		for _, key := range []string{"max-connections", "max-channels"} {
+			l := limit{all, key}
+			value, set := l.Value[key]
+			applies := set && value >= 0 && l.appliesTo(clientConnection{User: user, VHost: vhost})
+			if applies && (!found || value < lowest.Value[lowest.key]) {
+				lowest, found = l, true
+			}
+		}
+	}
+	return lowest, found
+}
+
+// closingLimit returns the limit of 0 that keeps a user out of a virtual host, if there is one.
+func (s *service) closingLimit(user, vhost string) (limit, bool) {
+	l, found := s.lowestLimit(user, vhost)
+	return l, found && l.Value[l.key] == 0
+}
+
 // usageOf returns how much of a limit is in use, and a clause that says by whom.
 func (s *Status) usageOf(l limit) (used int64, byWhom string) {
 	if l.key == "max-queues" {

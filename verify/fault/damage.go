@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"warren/internal/observe"
 	"warren/internal/parallel"
 	"warren/internal/peer"
 	"warren/internal/rabbitmq/erlang"
@@ -23,18 +24,33 @@ var (
 	// The injectors crashVHost and crashReplicas add the do functions, which depend on the Target.
 	vhostCrashed = nodeChange{
 		marker: "vhost-crashed", description: "stopped the virtual host on %s", undo: restartVHost,
+		check: checkLengthLimits,
 	}
 	replicaCrashed = nodeChange{
 		marker: "replica-crashed", description: "crashed the test queues' replicas on %s", undo: restartStopped,
 	}
 	raftSystemStopped = nodeChange{
 		marker: "raft-system-stopped", description: "stopped the Raft system of the quorum queues on %s",
-		do: callFault("stop_raft_system", nil), undo: restartIfRaftStopped,
+		do: callFault("stop_raft_system", nil), undo: restartIfRaftStopped, check: checkLengthLimits,
 	}
 	vmFrozen = nodeChange{
 		marker: "vm-frozen", description: "froze the Erlang VM of %s", do: freezeVM, undo: thawVM,
+		check: checkLengthLimits,
 	}
 )
+
+// checkLengthLimits returns an [observe.OverLimitError] if a node's classic queues would drop messages when
+// they are restarted.
+func checkLengthLimits(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	queues, err := observe.QueuesOverLimit(ctx, c.DockerOn(node.Host).Evaluator(node.Container))
+	if err != nil {
+		return fmt.Errorf("checking the length limits of the classic queues on %s: %w", node.Name, err)
+	}
+	if len(queues) > 0 {
+		return observe.OverLimitError(queues)
+	}
+	return nil
+}
 
 // crashVHost stops the target's virtual host on a follower.
 func crashVHost(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
@@ -89,6 +105,10 @@ func restartIfRaftStopped(ctx context.Context, c *cluster.Cluster, node topology
 		}
 		if running {
 			return nil
+		}
+		// A node that has lost its metadata store cannot be checked, and only a restart repairs it.
+		if overLimit, ok := errors.AsType[observe.OverLimitError](checkLengthLimits(ctx, c, node)); ok {
+			return overLimit
 		}
 		return killAndStart(ctx, c, node)
 	})

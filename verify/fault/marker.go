@@ -31,6 +31,8 @@ type nodeChange struct {
 	// do makes the change, and returns once it has observed the effect. undo reverts the change, and must
 	// tolerate a change that is already partly or fully reverted.
 	do, undo nodeFunc
+	// check, if it is set, returns an error if the change must not be made to a node.
+	check nodeFunc
 }
 
 // withChange returns a copy of f whose Inject function applies change to the nodes that selectVictims
@@ -46,6 +48,12 @@ func (f Fault) withChange(selectVictims selector, change nodeChange) Fault {
 // and could take effect after the fault was healed. The caller notices the cancellation afterwards, and
 // heals the fault.
 func (n nodeChange) inject(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
+	if n.check != nil {
+		err := parallel.Each(v.nodes, func(node topology.NodeOutput) error { return n.check(ctx, c, node) })
+		if err != nil {
+			return nil, err
+		}
+	}
 	return Inject(ctx, c, v.describe(n.description),
 		func(ctx context.Context) error {
 			limit := scaleTimeout(ctx, bootTimeout)

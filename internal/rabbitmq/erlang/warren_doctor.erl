@@ -5,7 +5,8 @@
 
 -export([inspect/1, self_test/1]).
 
--series_specific([{ra, key_metrics, 1}, rabbit_shovel_status, rabbit_federation_status]).
+-series_specific([{ra, key_metrics, 1}, rabbit_shovel_status, rabbit_federation_status,
+                  rabbit_db_binding, rabbit_db_topic_exchange]).
 
 %% How long a process may take to respond, and a Raft group to make progress, in milliseconds. A healthy node
 %% never waits for this.
@@ -13,6 +14,8 @@
 %% A consumer is suspicious if it has held a message for HELD_FOR, and then settles nothing for WATCH_FOR.
 -define(HELD_FOR, 30000).
 -define(WATCH_FOR, 5000).
+%% This is longer than the interval at which a quorum queue updates its message counts.
+-define(STARVED_FOR, 7000).
 
 %% inspect runs its checks concurrently. A check that fails or hangs is listed under errors, and does not affect
 %% the others. Measuring the queues reads their directories, so it is only done on request.
@@ -25,6 +28,8 @@ inspect(#{<<"sizes">> := WithSizes}) ->
         {crashed, fun() -> persisting(fun crashed_queues/0, 3000) end},
         {deleted, fun deleted_replicas/0},
         {consumers, fun() -> stuck_consumers(?HELD_FOR, ?WATCH_FOR) end},
+        {starved, fun() -> persisting(fun starved_consumers/0, ?STARVED_FOR) end},
+        {routes, fun() -> lists:sublist(persisting(fun broken_routes/0, 3000), 20) end},
         {links, fun() -> persisting(fun broken_links/0, 3000) end}
         | [{sizes, fun sizes/0} || WithSizes]
     ],
@@ -180,26 +185,55 @@ owner(Directory) ->
 
 %% queues returns the statistics that the queues led by this node have last reported.
 queues() ->
+    Limited = [Queue || Queue <- list(rabbit_quorum_queue), rejects_when_full(Queue), {_, _, All} <- counts(Queue), All > 0],
+    Blocking = [name(Queue) || {Queue, {ok, true}} <- concurrently(fun blocks_publishers/1, Limited, ?PATIENCE)],
     [
         (name(Queue))#{
             ready => Ready, unacknowledged => Unacknowledged, readyBytes => metric(Queue, message_bytes_ready),
             deadLettered => metric(Queue, messages_dlx), rejects => rejects_when_full(Queue),
+            blocking => lists:member(name(Queue), Blocking), silentOwner => owner_without_heartbeats(Queue),
             maxLength => limit(Queue, <<"max-length">>), maxBytes => limit(Queue, <<"max-length-bytes">>)
         }
-     || Queue <- rabbit_amqqueue:list(),
-        leader_node(Queue) =:= node(),
-        {_, Ready, Unacknowledged, _, _} <- ets:lookup(queue_coarse_metrics, amqqueue:get_name(Queue)),
-        is_integer(Ready), is_integer(Unacknowledged)
+     || Queue <- rabbit_amqqueue:list(), {Ready, Unacknowledged, _} <- counts(Queue)
     ].
+
+%% counts returns an empty list unless this node leads the queue and has its statistics.
+counts(Queue) ->
+    [{Ready, Unacknowledged, All}
+     || leader_node(Queue) =:= node(),
+        {_, Ready, Unacknowledged, All, _} <- ets:lookup(queue_coarse_metrics, amqqueue:get_name(Queue)),
+        is_integer(Ready), is_integer(Unacknowledged)].
+
+%% A quorum queue that was full rejects its publishers until it is down to 80% of its limit. Only its state shows
+%% whether it was full.
+blocks_publishers(Queue) ->
+    Query = fun(State) ->
+        [Since || Field <- tuple_to_list(State), is_map(Field),
+                  {enqueuer, _, _, _, Since, _, _} <- maps:values(Field), is_integer(Since)]
+    end,
+    {ok, {_, Blocked}, _} = ra:local_query(amqqueue:get_pid(Queue), Query),
+    Blocked =/= [].
+
+owner_without_heartbeats(Queue) ->
+    hd([#{connection => text("~w", [Pid]), name => proplists:get_value(name, Info), user => proplists:get_value(user, Info)}
+        || {Pid, Info} <- ets:lookup(connection_created, amqqueue:get_exclusive_owner(Queue)),
+           proplists:get_value(timeout, Info) =:= 0] ++ [#{}]).
 
 metric(Queue, Key) ->
     lists:sum([Value || {_, Metrics, _} <- ets:lookup(queue_metrics, amqqueue:get_name(Queue)),
                         {_, Value} <- [lists:keyfind(Key, 1, Metrics)], is_integer(Value)]).
 
+%% In a quorum queue, the policy has precedence, and reject-publish-dlx has the effect of drop-head.
 rejects_when_full(Queue) ->
-    Mode = rabbit_queue_type_util:args_policy_lookup(<<"overflow">>, fun(_Policy, Argument) -> Argument end, Queue),
-    amqqueue:get_type(Queue) =/= rabbit_stream_queue andalso
-        lists:member(Mode, [<<"reject-publish">>, <<"reject-publish-dlx">>]).
+    Mode = fun(Choose) -> rabbit_queue_type_util:args_policy_lookup(<<"overflow">>, Choose, Queue) end,
+    case amqqueue:get_type(Queue) of
+        rabbit_quorum_queue ->
+            Mode(fun(Policy, _) -> Policy end) =:= <<"reject-publish">>;
+        rabbit_classic_queue ->
+            lists:member(Mode(fun(_, Argument) -> Argument end), [<<"reject-publish">>, <<"reject-publish-dlx">>]);
+        _ ->
+            false
+    end.
 
 limit(Queue, Key) ->
     case rabbit_queue_type_util:args_policy_lookup(Key, fun min/2, Queue) of
@@ -232,7 +266,52 @@ disk(_, Queue) ->
 directory_size(Directory) ->
     filelib:fold_files(unicode:characters_to_list(Directory), "", true, fun(F, Sum) -> Sum + filelib:file_size(F) end, 0).
 
+%%% Routing
+
+%% broken_routes returns the bindings that are listed, but missing from the indexes with which this node routes
+%% messages. RabbitMQ 3.10 is not checked.
+broken_routes() ->
+    Bindings = [
+        {{Type, Source, if Type =:= fanout -> <<>>; true -> Key end}, Destination}
+     || erlang:function_exported(rabbit_db_binding, match_routing_key, 3),
+        {binding, Source, Key, Destination, _} <- rabbit_db_binding:get_all(),
+        {ok, Exchange} <- [rabbit_exchange:lookup(Source)],
+        {type, Type} <- rabbit_exchange:info(Exchange, [type]),
+        lists:member(Type, [direct, fanout, topic])
+    ],
+    Routes = [{Route, Destination} || Route <- lists:usort([R || {R, _} <- Bindings]), Destination <- route(Route)],
+    [text("from ~ts to ~ts", [rabbit_misc:rs(Source), rabbit_misc:rs(Destination)])
+     || {{_, Source, _}, Destination} <- lists:usort(Bindings) -- Routes].
+
+route({direct, Source, Key}) -> rabbit_db_binding:match_routing_key(Source, [Key], true);
+route({fanout, Source, _}) -> rabbit_db_binding:match_routing_key(Source, ['_'], false);
+%% Every pattern matches itself.
+route({topic, Source, Pattern}) -> rabbit_db_topic_exchange:match(Source, Pattern, #{}).
+
 %%% Clients
+
+%% starved_consumers returns the consumers of the queues that have ready messages, but have handed out none. If a
+%% queue or a channel does not respond, hung_processes reports it.
+starved_consumers() ->
+    Suspects = [Queue || Queue <- list(rabbit_classic_queue) ++ list(rabbit_quorum_queue),
+                         {Ready, 0, _} <- counts(Queue), Ready > 0],
+    lists:append([Starved || {_, {ok, Starved}} <- concurrently(fun starved_consumers/1, Suspects, ?WATCH_FOR)]).
+
+%% Only a consumer that uses AMQP 0-9-1 with acknowledgements is known to have room if it holds nothing. With classic
+%% queues, a prefetch limit can apply to the whole channel.
+starved_consumers(Queue) ->
+    Consumers = rabbit_amqqueue:consumers(Queue),
+    Idle = [
+        (name(Queue))#{user => User, channel => Name, connection => text("~w", [Connection])}
+     || Consumers =/= [],
+        [{_, Ready}, {_, 0}] <- [rabbit_amqqueue:info(Queue, [messages_ready, messages_unacknowledged])], Ready > 0,
+        {Channel, _, true, _, _, _, _, _} <- Consumers,
+        {rabbit_channel, _, _} <- [erpc:call(node(Channel), proc_lib, translate_initial_call, [Channel])],
+        [{_, User}, {_, Name}, {_, Connection}, {_, Held}] <-
+            [erpc:call(node(Channel), rabbit_channel, info, [Channel, [user, name, connection, messages_unacknowledged]])],
+        Held =:= 0 orelse amqqueue:get_type(Queue) =:= rabbit_quorum_queue
+    ],
+    [Consumer || length(Idle) =:= length(Consumers), Consumer <- Idle].
 
 stuck_consumers(HeldFor, WatchFor) ->
     Channels = [Pid || {Pid, Metrics} <- ets:tab2list(channel_metrics),
@@ -340,7 +419,7 @@ text(Format, Arguments) -> unicode:characters_to_binary(io_lib:format(Format, Ar
 self_test(#{classic := #{<<"vhost">> := VHost, <<"name">> := Name}}) ->
     #{errors := Errors} = Result = inspect(#{<<"sizes">> => true}),
     [] = maps:to_list(Errors),
-    [] = lists:append([maps:get(Key, Result) || Key <- [processes, missing, groups, crashed, deleted]]),
+    [] = lists:append([maps:get(Key, Result) || Key <- [processes, missing, groups, crashed, deleted, routes]]),
     [_ | _] = [Size || #{disk := Disk, memory := Memory} = Size <- maps:get(sizes, Result), Disk > 0, Memory > 0],
     _ = rabbit_json:encode(Result),
     {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)),

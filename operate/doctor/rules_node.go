@@ -252,6 +252,12 @@ var nodeRules = []rule[NodeStatus]{
 			explanation := "The Erlang VM is running, but RabbitMQ is not. It is still starting, is waiting for " +
 				"other " +
 				"nodes, or was stopped with `rabbitmqctl stop_app`."
+			if n.agentReport().Booting {
+				return explanation, []string{
+					"# The node is still booting. Start any other nodes that are down, and check again in a minute:",
+					dockerLogs(n.Container),
+				}
+			}
 			return explanation, []string{
 				dockerLogs(n.Container),
 				"# If someone has stopped RabbitMQ or suspended its listeners:",

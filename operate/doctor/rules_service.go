@@ -177,8 +177,11 @@ func (e *Examination) clientFix(f clientFailure) []string {
 	return []string{"# Fix any problems of the nodes first. Then check the log and any firewall:", logs}
 }
 
-// waitsForAnother reports whether the process is only waiting for a response from another process.
-func (p hungProcess) waitsForAnother() bool { return len(p.Stack) > 0 && p.Stack[0] == "gen:do_call" }
+// waitsForAnother reports whether the process is only waiting for another process to respond or to stop.
+func (p hungProcess) waitsForAnother() bool {
+	waits := []string{"gen:do_call", "supervisor:shutdown", "supervisor:wait_dynamic_children"}
+	return len(p.Stack) > 0 && slices.Contains(waits, p.Stack[0])
+}
 
 func (p hungProcess) isClassicQueue() bool { return p.Queue.Name != "" && p.Module != "ra_server_proc" }
 

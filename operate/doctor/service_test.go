@@ -110,6 +110,11 @@ func serviceDiagnosisTests() []diagnosisTest {
 		{"process-hung", "queue ha_queue", "sys:resume", hung(hungProcess{Queue: haQueue, Suspended: true})},
 		{"process-hung", "ra_server_proc", "kill", hung(hungProcess{Module: "ra_server_proc"})},
 		{"process-waiting", "gen:do_call", "warren stop", hung(hungProcess{Stack: []string{"gen:do_call"}})},
+		{"process-waiting", "shutdown", "warren stop", hung(hungProcess{Stack: []string{"supervisor:shutdown"}})},
+		{"app-stopped", "rabbit2", "still booting", func(e *examinationFixture) {
+			takeDownRabbit2(e, "running", true)
+			e.Status.Nodes[1].Agent = &peer.Status{Node: &peer.Node{Booting: true}}
+		}},
 		{"client-not-reading", "rabbit2", "send_pend", hung(hungProcess{Module: "rabbit_writer"})},
 		{"process-missing", "ra_log_wal", "restart", insideRabbit2(inspection{Missing: []string{"ra_log_wal"}})},
 		{"raft-stalled", "ha_queue", "restart", insideRabbit2(inspection{Groups: []raftGroup{{Queue: haQueue}}})},

@@ -217,10 +217,11 @@ func (e *Examination) restartAsLastResort(n NodeStatus) []string {
 		return append(fix, shellCommand("warren", "stop", target, "--stack", e.Stack)+" && "+
 			shellCommand("warren", "start", target, "--stack", e.Stack))
 	}
-	restart := e.withEngineOptions([]string{shellCommand("docker", "restart", n.Container)})[0]
+	// The shutdown of such a node hangs too, and Docker would wait for three minutes.
+	restart := e.withEngineOptions([]string{shellCommand("docker", "restart", n.Container, "-t", "30")})[0]
 	return append(fix,
 		"# `warren stop` cannot check a node in this state, so messages over a classic queue's length limit",
-		"# are lost too. Restart only one node, and then run the doctor again:",
+		"# are lost too. Restart only one node, wait until it has booted, and run the doctor again:",
 		"#   "+restart)
 }
 

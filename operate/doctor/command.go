@@ -257,7 +257,8 @@ func (e *Examination) restartReplicasCommands(q *plan.Queue) []string {
 	case e.Status.Series == "3.10": // This series has no command that restarts a stream.
 		fix = e.restartAsLastResort(nodes[0])
 	default:
-		fix = append(fix, queueCommand(nodes[0], q.QueueID, "rabbitmq-streams", "restart_stream", nil))
+		fix = append(fix, queueCommand(nodes[0], q.QueueID, "rabbitmq-streams", "restart_stream", nil),
+			"# If RabbitMQ does not find the stream, see docs/troubleshooting.md#a-stream-is-listed-but-not-found")
 	}
 	return append(fix, e.replicaStatusCommand(q),
 		"# If a replica stops again, the log shows why. A deployment rebuilds it from a healthy majority:",

@@ -40,6 +40,7 @@ func (s *Status) serviceProblems() (problems []Problem) {
 		problems = applyOnNode(problems, s, agentRules, n, n.agentReport().Problems)
 		problems = applyOnNode(problems, s, processRules, n, inside.Processes)
 		problems = applyOnNode(problems, s, groupRules, n, inside.Groups)
+		problems = applyOnNode(problems, s, publisherRules, n, inside.Publishers)
 		problems = applyOnNode(problems, s, inspectionRules, n, []inspection{inside})
 		for _, q := range inside.Queues {
 			problems = applyRules(problems, s, loadRules, q, problemOfQueue(q.QueueID))
@@ -399,6 +400,23 @@ var deliveryRules = []rule[onNode[stuckConsumer]]{{
 		return explanation, []string{
 			"# Restart the consumers. If you cannot reach them, continue here.",
 			closeConnectionWarning, closeConnectionCommand(c.node, c.item.Connection),
+		}
+	},
+}}
+
+var publisherRules = []rule[onNode[stuckPublisher]]{{
+	kind:   "publisher-stuck",
+	causes: []Kind{"queue-without-leader", "queue-stopped", "process-hung", "memory-alarm", "disk-alarm"},
+	check: func(_ *Status, p onNode[stuckPublisher]) string {
+		return fmt.Sprintf("flow control keeps the connection %s of user %q blocked", p.item.Name, p.item.User)
+	},
+	explain: func(_ *Examination, p onNode[stuckPublisher]) (string, []string) {
+		explanation := "RabbitMQ has read nothing from this publisher for several seconds, because one of its " +
+			"channels is waiting for a queue. Either the queue is overloaded, or its response has been lost."
+		return explanation, []string{
+			"# If the doctor reports the same connection again, the client must reconnect. Messages that have not",
+			"# been confirmed are lost unless the client publishes them again.",
+			closeConnectionWarning, closeConnectionCommand(p.node, p.item.Connection),
 		}
 	},
 }}

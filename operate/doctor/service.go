@@ -99,6 +99,8 @@ type inspection struct {
 	Consumers []stuckConsumer
 	// Starved lists the idle consumers of the queues that have ready messages, but deliver none.
 	Starved []stuckConsumer
+	// Publishers lists the connections that flow control keeps blocked.
+	Publishers []stuckPublisher
 	// Routes describes the bindings that exist, but that the node does not use.
 	Routes []string
 	// Links lists the shovels and federation links that are not running.
@@ -149,6 +151,10 @@ type stuckConsumer struct {
 	User, Channel, Connection string
 	Held, Seconds             int
 }
+
+// stuckPublisher is a connection from which RabbitMQ has stopped reading. Connection is the ID of its Erlang
+// process.
+type stuckPublisher struct{ User, Name, Connection string }
 
 // queueSize contains the bytes that a queue or stream uses on one node.
 type queueSize struct {

@@ -150,6 +150,8 @@ func serviceDiagnosisTests() []diagnosisTest {
 		{"binding-ignored", "to q", "warren stop rabbit2", insideRabbit2(inspection{Routes: []string{"to q"}})},
 		{"queue-not-delivering", "ha_queue", "close_connection",
 			insideRabbit2(inspection{Starved: []stuckConsumer{{QueueID: haQueue}}})},
+		{"publisher-stuck", "flow control", "close_connection",
+			insideRabbit2(inspection{Publishers: []stuckPublisher{{User: "app"}}})},
 		{"queue-locked", "no heartbeats", "<0.9.0>", both(load(owned), func(e *examinationFixture) {
 			e.Status.service.loggedErrors = addLoggedErrors(nil, "T operation queue.declare caused a channel "+
 				"exception resource_locked: cannot obtain exclusive access to locked queue 'ha_queue' in vhost '/'.")

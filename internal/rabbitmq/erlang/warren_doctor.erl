@@ -28,6 +28,7 @@ inspect(#{<<"sizes">> := WithSizes}) ->
         {crashed, fun() -> persisting(fun crashed_queues/0, 3000) end},
         {deleted, fun deleted_replicas/0},
         {consumers, fun() -> stuck_consumers(?HELD_FOR, ?WATCH_FOR) end},
+        {publishers, fun stuck_publishers/0},
         {starved, fun() -> persisting(fun starved_consumers/0, ?STARVED_FOR) end},
         {routes, fun() -> lists:sublist(persisting(fun broken_routes/0, 3000), 20) end},
         {links, fun() -> persisting(fun broken_links/0, 3000) end}
@@ -289,6 +290,19 @@ route({fanout, Source, _}) -> rabbit_db_binding:match_routing_key(Source, ['_'],
 route({topic, Source, Pattern}) -> rabbit_db_topic_exchange:match(Source, Pattern, #{}).
 
 %%% Clients
+
+%% stuck_publishers returns the connections that flow control keeps blocked. A connection that is only slowed down
+%% is unblocked several times a second, which changes the time at which it was last blocked.
+stuck_publishers() ->
+    Blocked = fun() ->
+        [{Pid, proplists:get_value(credit_blocked_at, Dictionary)}
+         || Pid <- rabbit_networking:local_connections(),
+            {_, Dictionary} <- [process_info(Pid, dictionary)],
+            proplists:get_value(credit_blocked, Dictionary, []) =/= []]
+    end,
+    [#{user => User, name => Name, connection => text("~w", [Pid])}
+     || {Pid, _} <- persisting(Blocked, ?STARVED_FOR),
+        [{_, User}, {_, Name}] <- [rabbit_reader:info(Pid, [user, name])]].
 
 %% starved_consumers returns the consumers of the queues that have ready messages, but have handed out none. If a
 %% queue or a channel does not respond, hung_processes reports it.

@@ -195,6 +195,7 @@ func (e *Examination) restartAsLastResort(n NodeStatus) []string {
 	s := &e.Status
 	fix := []string{
 		"# If the problem persists, restart the node. Its classic queues lose their transient messages.",
+		"# If a process hangs, stopping the node can take three minutes.",
 	}
 	for _, p := range n.agentReport().Problems {
 		if isObstructed(p) && !p.Exhausted {

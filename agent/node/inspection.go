@@ -167,14 +167,14 @@ func (i inspection) queues(matches func(problem) bool) []peer.Queue {
 }
 
 // hazards returns the hazards that the inspection shows, together with the result of the last disk check.
-func (i inspection) hazards(diskError error) peer.Hazards {
+func (i inspection) hazards(diskErr error) peer.Hazards {
 	hazards := peer.Hazards{
 		WithoutData: i.WithoutData, CrashLooping: i.queues(problem.isCrashLooping), Starved: i.Starved,
 		RaftRestarting:      slices.ContainsFunc(i.Problems, func(p problem) bool { return p.Restarting }),
 		OnlyMetadataStopped: slices.ContainsFunc(i.Problems, func(p problem) bool { return p.OnlyMetadata }),
 	}
-	if diskError != nil {
-		hazards.DiskError = diskError.Error()
+	if diskErr != nil {
+		hazards.DiskError = diskErr.Error()
 	}
 	return hazards
 }

@@ -37,12 +37,12 @@ var (
 // statusStore contains the agent's phase (preparing, running or stopping), its repairs and the cluster's
 // metrics, and exports them as a [prometheus.Collector].
 type statusStore struct {
-	mu        sync.Mutex
-	status    peer.Status
-	metrics   []prometheus.Metric
-	problems  []peer.Problem
-	repairs   map[peer.ProblemKind]int
-	diskError error
+	mu       sync.Mutex
+	status   peer.Status
+	metrics  []prometheus.Metric
+	problems []peer.Problem
+	repairs  map[peer.ProblemKind]int
+	diskErr  error
 }
 
 // setPhase updates the phase and its reason.
@@ -83,13 +83,13 @@ func (s *statusStore) setRepairs(repairs map[peer.ProblemKind]int) {
 func (s *statusStore) setDiskError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.diskError = err
+	s.diskErr = err
 }
 
 func (s *statusStore) lastDiskError() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.diskError
+	return s.diskErr
 }
 
 func (s *statusStore) problemsAndRepairs() ([]peer.Problem, map[peer.ProblemKind]int) {

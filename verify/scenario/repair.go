@@ -1,7 +1,6 @@
 package scenario
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,7 +46,7 @@ func (e *execution) recordRepairs(ctx context.Context, name string, forbidden bo
 		return runErr
 	}
 	after, afterErr := rig.countRepairs(ctx)
-	if err := cmp.Or(beforeErr, afterErr); err != nil { // For example, a deployment has removed a node.
+	if err := errors.Join(beforeErr, afterErr); err != nil { // For example, a deployment has removed a node.
 		e.result.RepairsUnknown = true
 		if forbidden {
 			return errors.Join(runErr, err)
@@ -118,9 +117,9 @@ func (e *execution) awaitService(
 		return outage, err
 	}
 	for {
-		unserved := checker.CheckServiceSince(e.recorder.History(), began)
-		if unserved == nil {
-			unserved = rig.checkConnections(ctx)
+		serviceErr := checker.CheckServiceSince(e.recorder.History(), began)
+		if serviceErr == nil {
+			serviceErr = rig.checkConnections(ctx)
 		}
 		outage.Took = e.recorder.Now() - began
 		if expect.PlusBoot {
@@ -129,12 +128,12 @@ func (e *execution) awaitService(
 		outage.Limit = expect.RepairedWithin + outage.Boot
 		if outage.Took > outage.Limit {
 			outage.Unserved = "it was back after " + report.Duration(outage.Took)
-			if unserved != nil {
-				outage.Unserved = unserved.Error()
+			if serviceErr != nil {
+				outage.Unserved = serviceErr.Error()
 			}
 			return outage, nil
 		}
-		if unserved == nil {
+		if serviceErr == nil {
 			return outage, nil
 		}
 		if err := wait.Sleep(ctx, checkInterval); err != nil {

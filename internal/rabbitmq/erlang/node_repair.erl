@@ -15,6 +15,8 @@
 %% The time between two inspections, and the timeout of an inspection, in milliseconds.
 -define(INTERVAL, 2000).
 -define(TIMEOUT, 30000).
+%% How long the names of the local replicas are cached, in seconds.
+-define(CACHE_TIME, 20).
 %% diagnose/1 watches the node for this many milliseconds. The node is busy if it executes more reductions
 %% than this, which take about a millisecond of CPU time.
 -define(SAMPLE_TIME, 1000).
@@ -35,7 +37,7 @@ supervise(Path) ->
     {_, Ref} = spawn_monitor(fun() ->
         true = register(?MODULE, self()),
         {ok, File} = file:open(Path, [write, raw]),
-        loop(File)
+        loop(File, new_cache())
     end),
     receive
         {'DOWN', Ref, _, _, shutdown} ->
@@ -45,15 +47,15 @@ supervise(Path) ->
             supervise(Path)
     end.
 
-loop(File) ->
+loop(File, Cache) ->
     try
-        ok = overwrite(File, rabbit_json:encode(with_timeout(fun inspect/0)))
+        ok = overwrite(File, rabbit_json:encode(with_timeout(fun() -> inspect(Cache) end)))
     catch
         %% RabbitMQ can stop at any moment. The agent ignores an old inspection.
         _:_ -> ok
     end,
     timer:sleep(?INTERVAL),
-    loop(File).
+    loop(File, Cache).
 
 overwrite(File, Text) ->
     {ok, 0} = file:position(File, bof),
@@ -72,12 +74,12 @@ with_timeout(F) ->
         error(timeout)
     end.
 
-inspect() ->
+inspect(Cache) ->
     case state() of
         running ->
             Resources = exhausted_resources(),
             #{state => running, limit => hd(Resources ++ reached_limits() ++ [<<>>]), starved => Resources =/= [],
-              problems => [public(Problem) || Problem <- problems()]};
+              problems => [public(Problem) || Problem <- problems(Cache)]};
         State ->
             #{state => State}
     end.
@@ -96,12 +98,12 @@ state() ->
     end.
 
 %% problems returns the problems of the lowest layer that has any. The layers above it cannot be queried.
-problems() ->
+problems(Cache) ->
     first_not_empty([
         fun stopped_raft_systems/0,
         fun stopped_metadata_store/0,
         fun() ->
-            Replicas = stopped_queue_replicas(),
+            Replicas = stopped_queue_replicas(Cache),
             Replicas ++ stopped_stream_coordinator() ++ stopped_vhosts(Replicas) ++ maintenance_flag()
         end
     ]).
@@ -150,11 +152,23 @@ stopped_coordination_replica(Server) ->
     [#{kind => 'replica-stopped', id => UID, name => Server, repair => restarter(coordination, Server)}
      || whereis(Server) =:= undefined, UID <- [ra_directory:uid_of(coordination, Server)], is_binary(UID)].
 
-stopped_queue_replicas() ->
-    [stopped_queue_replica(Queue, Server)
-     || Queue <- rabbit_amqqueue:list_local_quorum_queues(),
-        {Server, _} <- [amqqueue:get_pid(Queue)],
-        whereis(Server) =:= undefined orelse is_recovering(Server)].
+%% Listing a thousand queues for every inspection would add several percent to the CPU usage of an idle node. They
+%% are only listed if their number has changed, a known replica is not running, or the cache has expired.
+stopped_queue_replicas(Cache) ->
+    Version = {rabbit_amqqueue:count(), erlang:monotonic_time(second) div ?CACHE_TIME},
+    case [lists:all(fun is_running/1, Known) || {_, V, Known} <- ets:lookup(Cache, servers), V =:= Version] of
+        [true] ->
+            [];
+        _ ->
+            Replicas = [{Queue, Server} || Queue <- rabbit_amqqueue:list_local_quorum_queues(),
+                                           {Server, _} <- [amqqueue:get_pid(Queue)]],
+            true = ets:insert(Cache, {servers, Version, [Server || {_, Server} <- Replicas]}),
+            [stopped_queue_replica(Queue, Server) || {Queue, Server} <- Replicas, not is_running(Server)]
+    end.
+
+new_cache() -> ets:new(cache, [public]).
+
+is_running(Server) -> is_pid(whereis(Server)) andalso not is_recovering(Server).
 
 %% Ra never gives up on a replica that takes several seconds to reach a corrupted entry of its log. A recovering
 %% replica is therefore reported with its process. The agent ignores it unless the process keeps changing.
@@ -252,7 +266,7 @@ restart_stopped(_) ->
 repair_if(IsSelected) ->
     [(public(Problem))#{error => Error}
      || state() =:= running,
-        Problem <- problems(),
+        Problem <- problems(new_cache()),
         IsSelected(Problem),
         not maps:is_key(process, Problem),
         state() =:= running,
@@ -350,15 +364,15 @@ text(Format, Arguments) -> unicode:characters_to_binary(io_lib:format(Format, Ar
 %%% Self-test
 
 self_test(#{quorum := #{<<"vhost">> := VHost, <<"name">> := Name}}) ->
-    #{state := running, limit := <<>>, problems := []} = inspect(),
+    #{state := running, limit := <<>>, problems := []} = inspect(new_cache()),
     {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)),
     Server = amqqueue:get_pid(Queue),
     ok = ra:stop_server(quorum_queues, Server),
     true = rabbit_maintenance:mark_as_being_drained(),
     #{problems := [#{kind := 'replica-stopped', name := Name}, #{kind := 'stale-maintenance-flag'}] = Problems} =
-        inspect(),
+        inspect(new_cache()),
     [] = repair(rabbit_json:decode(iolist_to_binary(rabbit_json:encode(Problems)))),
     ok = ra:trigger_election(Server),
     {ok, _, Server} = ra:members(Server, ?TIMEOUT),
-    #{problems := []} = inspect(),
+    #{problems := []} = inspect(new_cache()),
     true = raft_index() > 0.

@@ -66,8 +66,9 @@ func (t threadStates) idle() bool { return len(t) > 0 && t["R"] == 0 && t["D"] =
 // stopped reports whether the process has been stopped by a signal.
 func (t threadStates) stopped() bool { return t["T"] > 0 }
 
-// vmThreads returns the states of the threads of RabbitMQ's Erlang VM, which it recognizes by the startup script
-// on its command line. proc is the mount point of procfs. Files that vanish in the meantime are skipped.
+// vmThreads returns the states of the threads of RabbitMQ's Erlang VM, which it recognizes by the startup
+// script on its command line. proc is the mount point of procfs. Files that vanish in the meantime are
+// skipped.
 func vmThreads(proc string) threadStates {
 	states := threadStates{}
 	commands, _ := filepath.Glob(proc + "/[0-9]*/cmdline") // Only an invalid pattern is an error.
@@ -133,8 +134,8 @@ func (t *bootTracker) problem() problem {
 // bootSampleInterval is the time between two samples of a slow boot.
 const bootSampleInterval = 20 * time.Second
 
-// watchBoots logs where a slow boot is waiting, and tracks its progress, until ctx is done. RabbitMQ also boots
-// after `rabbitmqctl start_app`.
+// watchBoots logs where a slow boot is waiting, and tracks its progress, until ctx is done. RabbitMQ also
+// boots after `rabbitmqctl start_app`.
 func (a *Agent) watchBoots(ctx context.Context) {
 	var tracker bootTracker
 	wasBooting := false

@@ -21,8 +21,8 @@ type repairHistory struct {
 	Totals map[peer.ProblemKind]int `json:"totals"`
 }
 
-// recentAttempts returns the times of a problem's repairs within repairWindow of now. The window extends in both
-// directions, because the clock may have been set back.
+// recentAttempts returns the times of a problem's repairs within repairWindow of now. The window extends in
+// both directions, because the clock may have been set back.
 func (h repairHistory) recentAttempts(key string, now time.Time) []time.Time {
 	var recent []time.Time
 	for _, attempt := range h.Attempts[key] {

@@ -62,8 +62,8 @@ func (i inspection) complete() bool {
 // inspectionLifetime is the time after which the problems of an inspection are no longer relied on.
 const inspectionLifetime = time.Minute
 
-// inspectionTracker follows the problems of a node from one inspection to the next. The zero value is ready to
-// use.
+// inspectionTracker follows the problems of a node from one inspection to the next. The zero value is ready
+// to use.
 type inspectionTracker struct {
 	last inspection
 	// flagSetByDrain is true from a drain until the maintenance flag is cleared. Such a flag is not stale, even

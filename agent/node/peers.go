@@ -137,12 +137,12 @@ func (a *Agent) announceStop(ctx context.Context, nodes []plan.NodeName) bool {
 				return
 			}
 			if status.Node != nil && status.Node.Booting && time.Since(status.Since) < StopTimeout {
-				// peerBooting is never cleared, because the other node's replicas may still be catching up after it has
-				// booted.
+				// peerBooting is never cleared, because the other node's replicas may still be catching up after it
+				// has booted.
 				a.peerBooting.Store(true)
 			}
-			// If a node was stopping earlier and now reports another phase, it has restarted and no longer counts as
-			// stopping.
+			// If a node was stopping earlier and now reports another phase, it has restarted and no longer counts
+			// as stopping.
 			a.setPeerStopping(node, status.Phase == peer.Stopping)
 		})
 	}

@@ -137,8 +137,8 @@ func compareImpairments(a, b peer.Impairment) int {
 }
 
 // ownReadiness decides whether a node should get clients, regardless of the other nodes. A node is only taken
-// out of service for a known problem, because taking out a healthy node is worse than keeping an unhealthy node
-// in service.
+// out of service for a known problem, because taking out a healthy node is worse than keeping an unhealthy
+// node in service.
 func ownReadiness(s healthState) readiness {
 	switch {
 	case s.Stopping:
@@ -201,8 +201,8 @@ func (m *pulseTracker) needsProbe(now time.Time) bool {
 	return m.state.Pulse != nil && now.Sub(m.lastPulse) > m.state.Pulse.timeout()/2
 }
 
-// addProbe records the result of an AMQP probe that started at the given time, and the state of the Erlang VM's
-// threads afterwards. The result is ignored if a pulse has arrived since then.
+// addProbe records the result of an AMQP probe that started at the given time, and the state of the Erlang
+// VM's threads afterwards. The result is ignored if a pulse has arrived since then.
 func (m *pulseTracker) addProbe(responded bool, threads threadStates, started time.Time) {
 	if !m.lastPulse.Before(started) {
 		return

@@ -84,8 +84,8 @@ type situation struct {
 	InMinority bool
 	// Starved is true if the Erlang VM has run out of a resource, so that a repair inside it would fail.
 	Starved bool
-	// LacksData is true if the node has no data for one of its replicas. A boot turns that replica into an empty
-	// voter, which is only harmless while the queue has a leader.
+	// LacksData is true if the node has no data for one of its replicas. A boot turns that replica into an
+	// empty voter, which is only harmless while the queue has a leader.
 	LacksData bool
 
 	// The remaining fields are expensive to observe, so they are only set when a repair would otherwise be due.

@@ -67,7 +67,8 @@ func TestTheBudgetSurvivesRestarts(t *testing.T) {
 		history, err := readRepairHistory(path)
 		require.NoError(t, err)
 		now := start.Add(time.Duration(second) * time.Second)
-		plan := planRepairs(situation{Now: now, History: history, Problems: []problem{confirmedProblem(peer.VMFrozen)}})
+		problems := []problem{confirmedProblem(peer.VMFrozen)}
+		plan := planRepairs(situation{Now: now, History: history, Problems: problems})
 		require.Equal(t, second > 75 && second < 3600, plan.Problems[0].Exhausted, second)
 		if len(plan.Due) > 0 {
 			attempts = append(attempts, second)
@@ -114,6 +115,9 @@ func TestASlowRecoveryIsOnlyAProblemIfItKeepsCrashing(t *testing.T) {
 }
 
 func TestOnlyABootThatStandsStillIsAProblem(t *testing.T) {
+	noResponse := func(threadState string) func(*diagnostics, int) {
+		return func(d *diagnostics, _ int) { d.Err, d.Threads = assert.AnError, threadStates{threadState: 9} }
+	}
 	for name, test := range map[string]struct {
 		change   func(sample *diagnostics, i int)
 		repaired bool
@@ -124,8 +128,8 @@ func TestOnlyABootThatStandsStillIsAProblem(t *testing.T) {
 		"moving on":   {func(d *diagnostics, i int) { d.Waiting = make([]string, i/5) }, false},
 		"cut off":     {func(d *diagnostics, _ int) { d.Peers = nil }, false},
 		"finished":    {func(d *diagnostics, _ int) { d.Booting = false }, false},
-		"too slow":    {func(d *diagnostics, _ int) { d.Err, d.Threads = assert.AnError, threadStates{"S": 9} }, false},
-		"frozen":      {func(d *diagnostics, _ int) { d.Err, d.Threads = assert.AnError, threadStates{"T": 9} }, true},
+		"too slow":    {noResponse("S"), false},
+		"frozen":      {noResponse("T"), true},
 	} {
 		var tracker bootTracker
 		for i := range 100 {

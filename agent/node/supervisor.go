@@ -25,8 +25,8 @@ const (
 	// recheckInterval is the additional pause after a restart of the node has turned out to be unsafe or
 	// unnecessary. Finding that out takes a second of CPU time.
 	recheckInterval = 20 * time.Second
-	// brokenShutdownTimeout is how long a node without its Raft system may take to shut down before it is killed.
-	// Its connections wait for queues that no longer exist.
+	// brokenShutdownTimeout is how long a node without its Raft system may take to shut down before it is
+	// killed. Its connections wait for queues that no longer exist.
 	brokenShutdownTimeout = 20 * time.Second
 )
 
@@ -166,9 +166,9 @@ func (s *supervisor) checkDisk() error {
 // metadataRaftSystem is the Raft system that contains the metadata store.
 const metadataRaftSystem = "coordination"
 
-// checkLengthLimits returns an error if a restart would make a classic queue drop messages that could still be
-// consumed. Without the metadata store, the node's queues can be neither listed nor consumed, so a person could
-// only restart the node too.
+// checkLengthLimits returns an error if a restart would make a classic queue drop messages that could still
+// be consumed. Without the metadata store, the node's queues can be neither listed nor consumed, so a person
+// could only restart the node too.
 func (s *supervisor) checkLengthLimits(ctx context.Context, p problem) error {
 	queues, err := observe.QueuesOverLimit(ctx, s.rabbit.Evaluator(string(s.desired.Self)))
 	switch {
@@ -215,12 +215,14 @@ func (s *supervisor) repair(ctx context.Context, due []problem) {
 
 	// Until the next inspection, the repaired problems would still be reported, and use up their budget.
 	finished := time.Now()
-	_ = wait.Within(ctx, inspectionLifetime, superviseInterval, "the next inspection", func(context.Context) error {
+	inspectedAgain := func(context.Context) error {
 		if s.healthState().Inspection.WrittenAt.Before(finished) {
 			return errors.New("the last inspection is older than the repair")
 		}
 		return nil
-	}) // After this timeout, the old inspection has expired.
+	}
+	// After this timeout, the old inspection has expired.
+	_ = wait.Within(ctx, inspectionLifetime, superviseInterval, "the next inspection", inspectedAgain)
 }
 
 // publish puts the problems into the agent's status and metrics, and logs each new obstacle.
@@ -256,8 +258,9 @@ func (s *supervisor) problemLog(p problem) *slog.Logger {
 	return log
 }
 
-// exitForRepair returns the error with which the agent exits, so that the Docker engine restarts the container.
-// The exit kills the Erlang VM. A VM that still works first gets a chance to close its files and connections.
+// exitForRepair returns the error with which the agent exits, so that the Docker engine restarts the
+// container. The exit kills the Erlang VM. A VM that still works first gets a chance to close its files and
+// connections.
 func (a *Agent) exitForRepair(ctx context.Context, reason peer.ProblemKind) error {
 	if reason == peer.RaftSystemStopped {
 		ctx, cancel := context.WithTimeout(ctx, brokenShutdownTimeout)

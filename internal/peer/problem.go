@@ -36,8 +36,8 @@ type Problem struct {
 	Kind ProblemKind `json:"kind"`
 	// VHost is the stopped virtual host, or the virtual host of the queue whose replica has stopped.
 	VHost string `json:"vhost,omitempty"`
-	// Name is the queue whose replica has stopped. If VHost is empty, it is the name of another Raft group, such
-	// as rabbitmq_metadata.
+	// Name is the queue whose replica has stopped. If VHost is empty, it is the name of another Raft group,
+	// such as rabbitmq_metadata.
 	Name string `json:"name,omitempty"`
 	// Detail is the reason why the last repair failed, or the place where a stalled boot is waiting.
 	Detail string `json:"detail,omitempty"`
@@ -49,7 +49,8 @@ type Problem struct {
 	Exhausted bool `json:"exhausted,omitempty"`
 }
 
-// Impairment describes the clients that a running node cannot serve. The zero value means that there are none.
+// Impairment describes the clients that a running node cannot serve. The zero value means that there are
+// none.
 type Impairment struct {
 	// Limit names a limit that makes the node refuse all new clients, such as "connection_max".
 	Limit string `json:"limit,omitempty"`

@@ -76,7 +76,8 @@ var reservations = []reservation{
 		confKeys: []string{"net_ticktime", "raft.adaptive_failure_detector"},
 		advancedKeys: []string{
 			"kernel.net_ticktime", "kernel.net_setuptime", "kernel.inet_dist_connect_options",
-			"kernel.inet_dist_listen_options", "kernel.global_connect_retries", "aten.poll_interval", "aten.scaling_factor",
+			"kernel.inet_dist_listen_options", "kernel.global_connect_retries",
+			"aten.poll_interval", "aten.scaling_factor",
 		},
 		effect: "determines how quickly nodes detect a failure",
 		remedy: "set warren:failureDetection",

@@ -41,6 +41,8 @@ func (r *agentRig) checkConnections(context.Context) error {
 	return nil
 }
 
+var _ repairingRig = (*agentRig)(nil)
+
 func (r *agentRig) watchBoots(context.Context) (func() time.Duration, error) {
 	return func() time.Duration { return r.boot }, nil
 }

@@ -31,8 +31,9 @@ func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 	examination, err := doctor.Examine(t.Context(), c, fault.Leftovers)
 	require.NoError(t, err)
 	for _, d := range doctor.Diagnose(examination) {
-		// Earlier tests can leave the leaders concentrated on the nodes that they did not restart.
-		assert.Equal(t, "leaders-not-spread", d.Name, d.Found)
+		// Earlier tests can leave the leaders concentrated on the nodes that they did not restart, and
+		// the errors that they provoked stay in the log.
+		assert.Contains(t, []string{"leaders-not-spread", "clients-get-errors"}, d.Name, d.Found)
 	}
 	require.NotNil(t, examination.Status.Spread)
 	for _, node := range examination.Status.Spread.Nodes {

@@ -473,6 +473,11 @@ func hijackAndSend(w http.ResponseWriter, r *http.Request, stdout string) {
 	}
 	defer conn.Close()
 	_, _ = io.WriteString(conn, upgradeResponse+Frame(stdcopy.Stdout, stdout))
+	// The same applies to the standard input, so end the output, and read until the client has finished.
+	if socket, ok := conn.(interface{ CloseWrite() error }); ok {
+		_ = socket.CloseWrite()
+		_, _ = io.Copy(io.Discard, conn)
+	}
 }
 
 const upgradeResponse = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"

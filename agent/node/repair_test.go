@@ -96,7 +96,8 @@ func TestInspectionsAreCountedOnce(t *testing.T) {
 	add(3, appDrained)
 	assert.NotEmpty(t, add(4, appRunning, peer.StaleMaintenanceFlag).Problems[0].Obstacle,
 		"resuming the listeners does not end a drain")
-	assert.Empty(t, add(5, appRunning, peer.ReplicaStopped).Problems[0].Obstacle, "a revive has skipped a replica")
+	assert.Empty(t, add(5, appRunning, peer.ReplicaStopped).Problems[0].Obstacle,
+		"a revive has skipped a replica")
 	assert.NotEmpty(t, add(6, appRunning, peer.ReplicaStopped, peer.StaleMaintenanceFlag).Problems[0].Obstacle,
 		"a drain took place between two inspections")
 }
@@ -105,7 +106,8 @@ func TestASlowRecoveryIsOnlyAProblemIfItKeepsCrashing(t *testing.T) {
 	planAfter := func(processes string) repairPlan {
 		var tracker inspectionTracker
 		for i, process := range processes {
-			p := problem{Problem: peer.Problem{Kind: peer.ReplicaStopped, Obstacle: "crashes"}, Process: string(process)}
+			p := problem{Problem: peer.Problem{Kind: peer.ReplicaStopped, Obstacle: "crashes"}}
+			p.Process = string(process)
 			tracker.add(inspection{State: appRunning, WrittenAt: time.Unix(int64(i), 0), Problems: []problem{p}})
 		}
 		return planRepairs(situation{Problems: tracker.last.Problems})

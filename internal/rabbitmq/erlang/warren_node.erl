@@ -9,6 +9,8 @@
 %% These modules and functions only exist in some series, so the self-test does not require them.
 -series_specific([{ra, key_metrics, 1}, {rabbit_quorum_queue, add_member, 4}, {rabbit_quorum_queue, add_member, 5},
                   {ra, members_info, 2}, rabbit_prelaunch, rabbit_prelaunch_conf]).
+%% Without this function, a stuck leadership transfer only fails, which is no reason to reject an image.
+-series_specific([{ra_server_proc, ping, 2}]).
 
 %% The timeouts for a call to another node and for adding a replica, in milliseconds.
 -define(CALL_TIMEOUT, 10000).

@@ -19,9 +19,12 @@ import (
 )
 
 // mayImport lists, for each top-level directory, the other directories that its packages may import. Every
-// directory except clients may also import internal. docs/architecture.md explains the rules.
+// directory except clients, topology and the text utilities may also import internal. docs/architecture.md
+// explains the rules.
 var mayImport = map[string][]string{
-	"topology":         nil,
+	"internal/english": nil,
+	"internal/suggest": nil,
+	"topology":         {"internal/english", "internal/suggest"},
 	"definitions":      {"topology"},
 	"definitions/live": {"topology", "definitions"},
 	"clients":          nil,
@@ -36,6 +39,10 @@ var mayImport = map[string][]string{
 	"tools":            nil,
 	"test":             {"topology", "agent", "infra", "operate", "verify", "lab"},
 }
+
+// belowInternal lists the keys of mayImport that may import only what is listed there. The client library
+// stands alone, and the others are imported by internal.
+var belowInternal = []string{"clients", "topology", "internal/english", "internal/suggest"}
 
 // modulePrefix is the prefix of the import paths of the project's packages.
 var modulePrefix = strings.TrimSuffix(reflect.TypeFor[sourcePackage]().PkgPath(), "tools_test")
@@ -73,9 +80,12 @@ func TestViolationsAreFound(t *testing.T) {
 		"infra/component imports operate/doctor: infra may import only topology, definitions, " +
 			"definitions/live, agent, images",
 		"internal/plan imports agent/reconcile: internal may import only topology",
+		"internal/suggest imports topology: internal/suggest may import nothing from this module",
+		"topology/render imports internal/wait: topology may import only internal/english, internal/suggest",
 	}, violations([]sourcePackage{
 		{path: "topology", imports: []string{"topology/stackconfig", "internal/suggest"}},
-		{path: "topology/stackconfig"},
+		{path: "topology/render", imports: []string{"internal/wait"}},
+		{path: "internal/suggest", imports: []string{"topology"}},
 		{path: "internal/plan", imports: []string{"agent/reconcile", "topology"}},
 		{path: "infra/component", imports: []string{"operate/doctor", "internal/plan"}},
 		{path: "clients", imports: []string{"internal/wait", "clients/internal/transport"}},
@@ -98,7 +108,7 @@ func violations(packages []sourcePackage) []string {
 		}
 		for _, imported := range p.imports {
 			other := layerOf(imported)
-			shared := other == "internal" && dir != "clients" // clients is a standalone library.
+			shared := strings.HasPrefix(imported, "internal/") && !slices.Contains(belowInternal, dir)
 			if other != dir && !shared && !slices.Contains(allowed, other) {
 				problems = append(problems,
 					fmt.Sprintf("%s imports %s: %s may import %s", p.path, imported, dir, allowedText))
@@ -111,7 +121,7 @@ func violations(packages []sourcePackage) []string {
 
 // layerOf returns the key in mayImport that applies to a package.
 func layerOf(path string) string {
-	if path == "definitions/live" {
+	if _, listed := mayImport[path]; listed {
 		return path
 	}
 	dir, _, _ := strings.Cut(path, "/")

@@ -23,7 +23,7 @@ const (
 	appStopped appState = "stopped"
 )
 
-// inspection is the report that a node writes every two seconds. See erlang.NodeRepair.
+// inspection is the report that a node writes every two seconds. See node_repair.erl.
 type inspection struct {
 	State appState `json:"state"`
 	// Limit names a limit that makes the node refuse new clients.

@@ -35,7 +35,7 @@ type readiness struct {
 	Reason string
 }
 
-// pulseReport is the health report that a node sends several times a second. See erlang.NodePulse.
+// pulseReport is the health report that a node sends several times a second. See node_pulse.erl.
 type pulseReport struct {
 	// TickSeconds is the node's net_ticktime.
 	TickSeconds int `json:"tickSeconds"`

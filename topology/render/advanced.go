@@ -6,7 +6,6 @@ import (
 	"maps"
 	"strings"
 
-	"warren/internal/rabbitmq/erlang"
 	"warren/topology"
 )
 
@@ -70,22 +69,22 @@ func ToolArgs(c *topology.Cluster) string {
 // starts, and their arguments. It omits the modules that have failed the self-test, which checks them
 // against the RabbitMQ version in the image.
 func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
-	// QuietLogins keeps the agents' successful logins out of the node's log.
-	modules := map[string]any{erlang.QuietLogins: topology.AgentUsername}
+	// This module keeps the agents' successful logins out of the node's log.
+	modules := map[string]any{topology.ModuleQuietLogins: topology.AgentUsername}
 	if selfTest.Check(topology.FeaturePulse) == nil {
 		// This module sends health reports, called pulses, to the port of Warren's agent.
-		modules[erlang.NodePulse] = topology.AgentPort
+		modules[topology.ModuleNodePulse] = topology.AgentPort
 	}
 	if selfTest.Check(topology.FeatureRepairs) == nil {
 		// This module also runs if repairs are turned off, because HAProxy and the doctor use its findings.
-		modules[erlang.NodeRepair] = topology.InspectionPath
+		modules[topology.ModuleNodeRepair] = topology.InspectionPath
 	}
 	if detectionOf(c).PromptElection && selfTest.Check(topology.FeaturePromptElection) == nil {
 		// This module starts Raft elections as soon as a leader's node is down.
-		modules[erlang.PromptElection] = nil
+		modules[topology.ModulePromptElection] = nil
 	}
 	if selfTest.Check(topology.FeatureQuickShutdown) == nil {
-		modules[erlang.QuickShutdown] = nil
+		modules[topology.ModuleQuickShutdown] = nil
 	}
 	// This module caches the addresses of the other nodes. A multi-host stack does not need it, because its
 	// containers have those addresses in their hosts files.
@@ -94,7 +93,7 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 		for _, n := range c.Seeds() {
 			seeds = append(seeds, n.Name)
 		}
-		modules[erlang.PeerAddresses] = seeds
+		modules[topology.ModulePeerAddresses] = seeds
 	}
 	text, err := json.Marshal(modules)
 	if err != nil {

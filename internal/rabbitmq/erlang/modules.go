@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"warren/topology"
 )
 
 // Each source file has its own variable, so that the linker only includes the modules that a binary uses.
@@ -48,8 +50,8 @@ func Node(function string, argument any) Call {
 // Repair returns a call of a function in node_repair.erl, which restarts stopped replicas and virtual hosts.
 func Repair(function string, argument any) Call {
 	return Call{
-		module: module{NodeRepair, repairSource}, function: function, argument: argument,
-		dependencies: []module{{NodePulse, pulseSource}},
+		module: module{topology.ModuleNodeRepair, repairSource}, function: function, argument: argument,
+		dependencies: []module{{topology.ModuleNodePulse, pulseSource}},
 	}
 }
 
@@ -86,38 +88,19 @@ func BootSandbox() Call {
 	return Call{module: module{"warren_sandbox", sandboxSource}, function: "boot"}
 }
 
-// These modules run inside a node for its whole lifetime. Each exports a function named start.
-const (
-	// NodePulse reports the node's state to its agent, which is Warren's process in the node's container. Its
-	// argument is the agent's UDP port.
-	NodePulse = "node_pulse"
-	// NodeRepair inspects the node for stopped replicas and virtual hosts. It needs NodePulse. Its argument is
-	// the path of the file from which the agent reads the result.
-	NodeRepair = "node_repair"
-	// PromptElection triggers elections as soon as a leader's node goes down. It takes no argument.
-	PromptElection = "prompt_election"
-	// PeerAddresses caches the addresses of other nodes. Its argument is a list of their host names.
-	PeerAddresses = "peer_addresses"
-	// QuietLogins keeps the successful logins of a user out of the log. Its argument is the user's name.
-	QuietLogins = "quiet_logins"
-	// QuickShutdown prevents a shutdown from waiting for other nodes that are also shutting down. It takes no
-	// argument.
-	QuickShutdown = "quick_shutdown"
-)
-
 // residentModules returns, by name, the modules that run for the whole lifetime of a node.
 func residentModules() map[string]module {
 	return map[string]module{
-		NodePulse:      {NodePulse, pulseSource},
-		NodeRepair:     {NodeRepair, repairSource},
-		PromptElection: {PromptElection, electionSource},
-		PeerAddresses:  {PeerAddresses, addressesSource},
-		QuietLogins:    {QuietLogins, quietLoginsSource},
-		QuickShutdown:  {QuickShutdown, shutdownSource},
+		topology.ModuleNodePulse:      {topology.ModuleNodePulse, pulseSource},
+		topology.ModuleNodeRepair:     {topology.ModuleNodeRepair, repairSource},
+		topology.ModulePromptElection: {topology.ModulePromptElection, electionSource},
+		topology.ModulePeerAddresses:  {topology.ModulePeerAddresses, addressesSource},
+		topology.ModuleQuietLogins:    {topology.ModuleQuietLogins, quietLoginsSource},
+		topology.ModuleQuickShutdown:  {topology.ModuleQuickShutdown, shutdownSource},
 	}
 }
 
-// ModulesScript returns the [StartupScript] that starts modules such as [NodePulse]. modulesJSON is a JSON
+// ModulesScript returns the [StartupScript] that starts a node's resident modules. modulesJSON is a JSON
 // object that maps each module's name to its argument. An unknown module is an error.
 func ModulesScript(modulesJSON string) (string, error) {
 	var arguments map[string]any

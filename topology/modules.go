@@ -1,0 +1,20 @@
+package topology
+
+// The names of Warren's Erlang modules that run inside a node for its whole lifetime. [ModulesVariable]
+// selects the modules that a node starts. Each exports a function named start.
+const (
+	// ModuleNodePulse reports the node's state to its agent. Its argument is the agent's UDP port.
+	ModuleNodePulse = "node_pulse"
+	// ModuleNodeRepair inspects the node for stopped replicas and virtual hosts. It needs ModuleNodePulse. Its
+	// argument is the path of the file from which the agent reads the result.
+	ModuleNodeRepair = "node_repair"
+	// ModulePromptElection triggers elections as soon as a leader's node goes down. It takes no argument.
+	ModulePromptElection = "prompt_election"
+	// ModulePeerAddresses caches the addresses of other nodes. Its argument is a list of their host names.
+	ModulePeerAddresses = "peer_addresses"
+	// ModuleQuietLogins keeps the successful logins of a user out of the log. Its argument is the user's name.
+	ModuleQuietLogins = "quiet_logins"
+	// ModuleQuickShutdown prevents a shutdown from waiting for other nodes that are also shutting down. It
+	// takes no argument.
+	ModuleQuickShutdown = "quick_shutdown"
+)

@@ -99,13 +99,13 @@ func TestMonitoring(t *testing.T) {
 	t.Log("without a majority the alert fires, and reaches Alertmanager")
 	start := time.Now()
 	require.NoError(t, s.Docker.Kill(t.Context(), out.Nodes[1].Container, "KILL"))
-	prometheus.eventually("NoMajority fires", func() error {
-		if firing := prometheus.alerts("firing"); !slices.Contains(firing, "NoMajority") {
+	prometheus.eventually("RabbitMQNoMajority fires", func() error {
+		if firing := prometheus.alerts("firing"); !slices.Contains(firing, "RabbitMQNoMajority") {
 			return fmt.Errorf("firing: %v", firing)
 		}
 		return nil
 	})
-	t.Logf("NoMajority fires after %.0f s", time.Since(start).Seconds())
+	t.Logf("RabbitMQNoMajority fires after %.0f s", time.Since(start).Seconds())
 	prometheus.eventually("the alert to reach Alertmanager", func() error {
 		_, body := httpGet(t.Context(), out.Monitors()[0].AlertmanagerURL+"/api/v2/alerts", out.Username,
 			out.StatsPassword)
@@ -116,7 +116,7 @@ func TestMonitoring(t *testing.T) {
 			return err
 		}
 		for _, alert := range alerts {
-			if alert.Labels["alertname"] == "NoMajority" && alert.Labels["severity"] == "critical" {
+			if alert.Labels["alertname"] == "RabbitMQNoMajority" && alert.Labels["severity"] == "critical" {
 				return nil
 			}
 		}
@@ -137,7 +137,7 @@ func TestMonitoring(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, 1, (*result.Summary.ResourceChanges)["replace"])
 	prometheus.eventually("the earlier alert to be in the stored data", func() error {
-		firedQuery := `count(max_over_time(ALERTS{alertname="NoMajority",alertstate="firing"}[1h]))`
+		firedQuery := `count(max_over_time(ALERTS{alertname="RabbitMQNoMajority",alertstate="firing"}[1h]))`
 		if n := prometheus.query(firedQuery); n != "1" {
 			return fmt.Errorf("the query returned %s", n)
 		}

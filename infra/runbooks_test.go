@@ -437,7 +437,7 @@ func (r *operator) awaitHealthy(nodes int) *cluster.Cluster {
 			return err
 		}
 		problems := slices.DeleteFunc(status.Problems(), func(p doctor.Problem) bool {
-			return p.Kind == "leaders-not-spread"
+			return p.Kind == "leaders-unbalanced"
 		})
 		if len(problems) > 0 {
 			return fmt.Errorf("%v", problems)

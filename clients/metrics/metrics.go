@@ -20,7 +20,7 @@ import (
 //
 // There is a metric for each field of [clients.ProducerStats] and [clients.ConsumerStats], such as
 // warren_producer_confirmed_total and warren_consumer_handled_total, and there are two histograms:
-// warren_producer_confirm_seconds and warren_consumer_handle_seconds.
+// warren_producer_confirm_duration_seconds and warren_consumer_handler_duration_seconds.
 type Collector struct {
 	producers                     *statsCollector[clients.ProducerStats]
 	consumers                     *statsCollector[clients.ConsumerStats]
@@ -37,11 +37,11 @@ func NewCollector() *Collector {
 		producers: newStatsCollector[clients.ProducerStats]("producer"),
 		consumers: newStatsCollector[clients.ConsumerStats]("consumer"),
 		confirmSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "warren_producer_confirm_seconds", Buckets: buckets,
+			Name: "warren_producer_confirm_duration_seconds", Buckets: buckets,
 			Help: "Time from publishing a message to its confirm, including retries.",
 		}),
 		handleSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "warren_consumer_handle_seconds", Buckets: buckets,
+			Name: "warren_consumer_handler_duration_seconds", Buckets: buckets,
 			Help: "Time spent in the handler, whether it succeeds or fails.",
 		}),
 	}

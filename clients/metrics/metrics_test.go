@@ -81,7 +81,7 @@ func TestHistogramsCountUpToEachBound(t *testing.T) {
 		`bucket{le="30"} 3`, `bucket{le="+Inf"} 4`,
 		`sum 3601.003`, `count 4`,
 	} {
-		assert.Contains(t, text, "warren_consumer_handle_seconds_"+line+"\n")
+		assert.Contains(t, text, "warren_consumer_handler_duration_seconds_"+line+"\n")
 	}
 }
 
@@ -91,10 +91,10 @@ func TestOnlyConfirmsAreTimed(t *testing.T) {
 	m := NewCollector()
 	// Each hook starts a measurement, and returns a function that ends it with the given outcome.
 	m.TimeConfirms(t.Context(), nil)(errors.New("nacked"))
-	assert.Contains(t, scrape(t, m), "warren_producer_confirm_seconds_count 0\n")
+	assert.Contains(t, scrape(t, m), "warren_producer_confirm_duration_seconds_count 0\n")
 	m.TimeConfirms(t.Context(), nil)(nil)
-	assert.Contains(t, scrape(t, m), "warren_producer_confirm_seconds_count 1\n")
+	assert.Contains(t, scrape(t, m), "warren_producer_confirm_duration_seconds_count 1\n")
 	_, done := m.TimeHandling(t.Context(), clients.Delivery{})
 	done(errors.New("failed"))
-	assert.Contains(t, scrape(t, m), "warren_consumer_handle_seconds_count 1\n")
+	assert.Contains(t, scrape(t, m), "warren_consumer_handler_duration_seconds_count 1\n")
 }

@@ -39,9 +39,9 @@ The dashboard has no login, so anyone who can reach the --listen address can see
 			watcher := doctor.Watcher{Cluster: c}
 			server := dashboard.Server{
 				Stack: monitoring.FromOutputs(c.Outputs()), Source: prometheusClient,
-				Observe: func(ctx context.Context) (dashboard.Picture, error) {
+				Observe: func(ctx context.Context) (dashboard.Diagram, error) {
 					status, err := watcher.Check(ctx)
-					return dashboard.NewPicture(status), err
+					return dashboard.NewDiagram(status), err
 				},
 			}
 			listener, err := new(net.ListenConfig).Listen(ctx, "tcp", listen)

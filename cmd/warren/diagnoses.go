@@ -27,7 +27,7 @@ func printDiagnoses(out io.Writer, diagnoses []doctor.Diagnosis) error {
 	if len(consequences) > 0 {
 		text.WriteString("These should disappear once the problems above are fixed:\n")
 		for _, group := range consequences {
-			line := fmt.Sprintf("  %-22s %s", group[0].Name, group[0].Found)
+			line := fmt.Sprintf("  %-22s %s", group[0].Name, group[0].Summary)
 			if len(group) > 1 {
 				line += fmt.Sprintf(" (and %d more)", len(group)-1)
 			}
@@ -48,7 +48,7 @@ func groupDiagnoses(diagnoses []doctor.Diagnosis) (causes, consequences [][]doct
 	groups := map[key][]doctor.Diagnosis{}
 	var order []key
 	for _, d := range diagnoses {
-		k := key{d.Name, d.Means, d.Consequence}
+		k := key{d.Name, d.Description, d.Consequence}
 		if groups[k] == nil {
 			order = append(order, k)
 		}
@@ -72,7 +72,7 @@ func writeDiagnosisGroup(text *strings.Builder, group []doctor.Diagnosis) {
 	omitted := 0
 	for i, d := range group {
 		if i < maxDiagnosesPerGroup {
-			findings = append(findings, d.Found)
+			findings = append(findings, d.Summary)
 			fix = mergeSteps(fix, d.Fix)
 		} else if len(unseenLines(d.Fix, fix)) > 0 {
 			omitted++
@@ -90,7 +90,7 @@ func writeDiagnosisGroup(text *strings.Builder, group []doctor.Diagnosis) {
 	for i, line := range findings {
 		writeLine(text, "Found", i == 0, line)
 	}
-	for i, paragraph := range strings.Split(group[0].Means, "\n") {
+	for i, paragraph := range strings.Split(group[0].Description, "\n") {
 		writeLine(text, "Means", i == 0, paragraph)
 	}
 	for i, line := range fix {

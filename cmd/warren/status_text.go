@@ -141,7 +141,7 @@ func (t *statusTable) writeQueues(queues []plan.Queue, problems []doctor.Problem
 	for _, problem := range problems {
 		failing[problem.Queue] = failing[problem.Queue] || problem.Severity == doctor.Failure
 		// Every classic queue has the NotReplicated warning, so that warning is no reason to list a queue.
-		hasProblem[problem.Queue] = hasProblem[problem.Queue] || problem.Kind != doctor.NotReplicated
+		hasProblem[problem.Queue] = hasProblem[problem.Queue] || problem.Kind != doctor.QueueNotReplicated
 	}
 	var types []plan.QueueType
 	count := map[plan.QueueType]int{}
@@ -250,10 +250,11 @@ func formatCount(n int) string {
 // formatResources formats a node's uptime, memory usage and free disk space. It returns dashes for a node
 // that has just started and has not measured them yet.
 func formatResources(node doctor.NodeStatus) (uptime, memory, disk string) {
-	if node.Uptime == 0 {
+	if node.UptimeSeconds == 0 {
 		return "-", "-", "-"
 	}
-	return node.Uptime.Round(time.Second).String(),
+	uptime := time.Duration(node.UptimeSeconds * float64(time.Second))
+	return uptime.Round(time.Second).String(),
 		fmt.Sprintf("%v of %v", doctor.FormatBytes(node.MemoryUsed), doctor.FormatBytes(node.MemoryLimit)),
 		doctor.FormatBytes(node.DiskFree)
 }

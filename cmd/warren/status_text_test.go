@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 	"unicode"
 
 	"github.com/stretchr/testify/assert"
@@ -44,7 +43,7 @@ func degradedStatus() doctor.Status {
 					Type: topology.Disc},
 				State: "running", VMListening: true, AMQP: true, Version: "4.3.6", ActualType: topology.Disc,
 				Members: nodeNames, Running: nodeNames[:1], CookieDigest: "do not show this",
-				MemoryUsed: 130 << 20, MemoryLimit: 614 << 20, DiskFree: 68 << 30, Uptime: 211500 * time.Millisecond,
+				MemoryUsed: 130 << 20, MemoryLimit: 614 << 20, DiskFree: 68 << 30, UptimeSeconds: 211.5,
 				Connections: 4, Leaders: 1, Replicas: 1,
 			},
 			{
@@ -70,7 +69,7 @@ func degradedStatus() doctor.Status {
 // show dashes instead.
 func TestStatusOfANodeThatHasMeasuredNothingYet(t *testing.T) {
 	status := degradedStatus()
-	status.Nodes[0].Uptime = 0
+	status.Nodes[0].UptimeSeconds = 0
 	status.Nodes[0].MemoryUsed = 0
 	status.Nodes[0].DiskFree = 0
 	var out bytes.Buffer
@@ -137,7 +136,7 @@ func TestDiagnosesAreShownWithTheirConsequences(t *testing.T) {
   Fix    docker logs --tail 50 warren-test-rabbit2
          warren start rabbit2 --stack test
 
-FAILURE helper-missing
+FAILURE sidecar-missing
   Found  warren-test-grafana: Grafana does not exist
   Means  `+monitoring.RunbookMonitoringDown+`
   Fix    warren up --stack test
@@ -192,8 +191,8 @@ func TestStatusOfManyQueuesIsReadable(t *testing.T) {
 	// Of the 100 queues that are missing a replica, 20 are listed in the table of queues. Only 5 problems of
 	// each kind are printed: 5 of those 100, and 5 of the 10,000 classic queues.
 	assert.Contains(t, text, "and 80 more (use --queues to list all)")
-	assert.Contains(t, text, "FAILURE  and 95 more of this kind (too-few-replicas)")
-	assert.Contains(t, text, "WARNING  and 9995 more of this kind (not-replicated)")
+	assert.Contains(t, text, "FAILURE  and 95 more of this kind (queue-under-replicated)")
+	assert.Contains(t, text, "WARNING  and 9995 more of this kind (queue-not-replicated)")
 	assert.NotContains(t, text, "quorum-0001")
 
 	out.Reset()

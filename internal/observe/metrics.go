@@ -41,23 +41,23 @@ var (
 	queuesWithoutLeader = newGauge("warren_queues_without_leader",
 		"Quorum queues and streams without a majority of their replicas.")
 	queuesDown            = newGauge("warren_queues_down", "Classic queues that are not running.")
-	queuesMissingReplicas = newGauge("warren_queues_lacking_replicas",
+	queuesMissingReplicas = newGauge("warren_queues_under_replicated",
 		"Quorum queues and streams with fewer replicas than they were declared with.")
 	queuesWithOfflineReplicas = newGauge("warren_queues_with_offline_replicas",
 		"Quorum queues and streams that have a leader, but also offline replicas.")
-	queuesListedAt    = newGauge("warren_queues_seen_seconds", "Unix time at which the queues were last listed.")
-	queuesLed         = newGauge("warren_quorum_queues_led", "Quorum queues that a node leads.", "node")
-	certificateExpiry = newGauge("warren_certificate_ends_seconds",
+	queuesListedAt    = newGauge("warren_queues_last_poll_timestamp_seconds", "Unix time at which the queues were last listed.")
+	queuesLed         = newGauge("warren_quorum_queue_leaders", "Quorum queues that a node leads.", "node")
+	certificateExpiry = newGauge("warren_certificate_expiration_timestamp_seconds",
 		"Unix time at which the certificate of a host, or an intermediate certificate in its chain, expires.",
 		"host")
-	certificateWarning = newGauge("warren_certificate_warning_seconds",
+	certificateWarning = newGauge("warren_certificate_warning_timestamp_seconds",
 		"Unix time from which the renewal of a host's certificate is overdue.", "host")
-	taskStarted = newGauge("warren_task_last_success_seconds",
+	taskStarted = newGauge("warren_task_last_success_timestamp_seconds",
 		"Unix time at which the last successful run of a routine task started.", "task")
-	taskDue = newGauge("warren_task_due_seconds",
+	taskDue = newGauge("warren_task_due_timestamp_seconds",
 		"Unix time from which the next successful run of a task is overdue.", "task")
 
-	virtualAddressAnswers = newGauge("warren_virtual_address_answers",
+	virtualAddressUp = newGauge("warren_virtual_address_up",
 		"Whether a load balancer accepts connections at the virtual address.")
 )
 
@@ -370,9 +370,9 @@ func (e Exporter) watchAddress(ctx context.Context, publish func(prometheus.Metr
 		switch {
 		case e.addressAcceptsConnections(ctx):
 			reached = true
-			publish(virtualAddressAnswers(1))
+			publish(virtualAddressUp(1))
 		case reached && ctx.Err() == nil:
-			publish(virtualAddressAnswers(0))
+			publish(virtualAddressUp(0))
 		}
 		_ = wait.Sleep(ctx, pollInterval) // The loop condition checks ctx.
 	}

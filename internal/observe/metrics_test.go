@@ -160,7 +160,7 @@ func pollGauges(t *testing.T, cluster *fakeExporterCluster) map[string]float64 {
 }
 
 // gaugeValues returns the value of each gauge. The key is the gauge's name directly followed by its label
-// values, such as "warren_quorum_queues_ledrabbit1".
+// values, such as "warren_quorum_queue_leadersrabbit1".
 func gaugeValues(t *testing.T, metrics []prometheus.Metric) map[string]float64 {
 	t.Helper()
 	registry := prometheus.NewRegistry()
@@ -190,7 +190,7 @@ func TestHealthyClusterNeedsOnlyOneListing(t *testing.T) {
 	all := pollGauges(t, cluster)
 	assert.Equal(t, []string{r1}, cluster.queried)
 	assert.Zero(t, all["warren_queues_without_leader"])
-	assert.InDelta(t, 1.7e9, all["warren_queues_seen_seconds"], 0)
+	assert.InDelta(t, 1.7e9, all["warren_queues_last_poll_timestamp_seconds"], 0)
 }
 
 func TestListingWithFewestProblemsIsUsed(t *testing.T) {
@@ -304,8 +304,8 @@ func TestOnlyQuorumQueueLeadersAreCounted(t *testing.T) {
 	all := pollGauges(t,
 		&fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: {exclusive, exclusive,
 			listedQuorumQueue(r1, allNodes...)}}})
-	assert.InDelta(t, 1, all["warren_quorum_queues_ledrabbit1"], 0)
-	assert.Contains(t, all, "warren_quorum_queues_ledrabbit2", "a node without leaders must have a sample too")
+	assert.InDelta(t, 1, all["warren_quorum_queue_leadersrabbit1"], 0)
+	assert.Contains(t, all, "warren_quorum_queue_leadersrabbit2", "a node without leaders must have a sample too")
 }
 
 func TestUnknownMetricsAreOmitted(t *testing.T) {
@@ -321,11 +321,11 @@ func TestEarliestExpiryInChainIsExported(t *testing.T) {
 		"192.0.2.2": {{NotAfter: now.Add(time.Second)}},
 	}}
 	assert.Equal(t, map[string]float64{
-		"warren_certificate_ends_secondsrabbit2": 1.7e9, "warren_certificate_ends_secondshaproxy-h1": 1.7e9 + 60,
-		"warren_certificate_ends_secondshaproxy-h2":    1.7e9 + 1,
-		"warren_certificate_warning_secondsrabbit2":    1.7e9 - month,
-		"warren_certificate_warning_secondshaproxy-h1": 1.7e9 + 60 - month,
-		"warren_certificate_warning_secondshaproxy-h2": 1.7e9 + 1 - month,
+		"warren_certificate_expiration_timestamp_secondsrabbit2": 1.7e9, "warren_certificate_expiration_timestamp_secondshaproxy-h1": 1.7e9 + 60,
+		"warren_certificate_expiration_timestamp_secondshaproxy-h2": 1.7e9 + 1,
+		"warren_certificate_warning_timestamp_secondsrabbit2":       1.7e9 - month,
+		"warren_certificate_warning_timestamp_secondshaproxy-h1":    1.7e9 + 60 - month,
+		"warren_certificate_warning_timestamp_secondshaproxy-h2":    1.7e9 + 1 - month,
 	}, pollGauges(t, cluster))
 }
 
@@ -399,8 +399,8 @@ func TestTasksThatNeverRanOrAreNotExpectedHaveOneMetric(t *testing.T) {
 			topology.TaskBackup: {Began: now}, topology.TaskRenew: {Due: now},
 		}}
 	metrics := pollGauges(t, cluster)
-	assert.Contains(t, metrics, "warren_task_last_success_secondsbackup")
-	assert.NotContains(t, metrics, "warren_task_due_secondsbackup")
-	assert.Contains(t, metrics, "warren_task_due_secondsrenew")
-	assert.NotContains(t, metrics, "warren_task_last_success_secondsrenew")
+	assert.Contains(t, metrics, "warren_task_last_success_timestamp_secondsbackup")
+	assert.NotContains(t, metrics, "warren_task_due_timestamp_secondsbackup")
+	assert.Contains(t, metrics, "warren_task_due_timestamp_secondsrenew")
+	assert.NotContains(t, metrics, "warren_task_last_success_timestamp_secondsrenew")
 }

@@ -42,9 +42,9 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 	require.NoError(t, s.Warren("produce", "--count", "0", "--rate", "100").Start())
 	page := Server{
 		Stack: monitoring.FromOutputs(outputs), Source: client,
-		Observe: func(ctx context.Context) (Picture, error) {
+		Observe: func(ctx context.Context) (Diagram, error) {
 			status, err := doctor.Observe(ctx, c)
-			return NewPicture(status), err
+			return NewDiagram(status), err
 		},
 	}
 	require.NoError(t, wait.Within(t.Context(), 2*time.Minute, time.Second, "confirmed messages",
@@ -70,8 +70,8 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if !slices.ContainsFunc(alerts, func(a prometheus.Alert) bool { return a.Name == "NodeDown" }) {
-				return errors.New("there is no NodeDown alert")
+			if !slices.ContainsFunc(alerts, func(a prometheus.Alert) bool { return a.Name == "RabbitMQNodeDown" }) {
+				return errors.New("there is no RabbitMQNodeDown alert")
 			}
 			return nil
 		}))

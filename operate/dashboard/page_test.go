@@ -62,37 +62,37 @@ var degradedServer = Server{
 	Stack: monitoring.Stack{Name: "dev"},
 	Source: waveSource{[]prometheus.Alert{
 		{
-			Name: "NoServers", Severity: monitoring.Critical, State: prometheus.Firing,
+			Name: "RabbitMQNoBackendServers", Severity: monitoring.Critical, State: prometheus.Firing,
 			Since:   time.Now().Add(-40 * time.Second),
-			Summary: "Load balancer haproxy has no node to send clients to.", Means: "No node is part of a majority.",
+			Summary: "Load balancer haproxy has no node to send clients to.", Description: "No node is part of a majority.",
 			Fix: []string{"warren doctor --stack dev"},
 		},
 		{
-			Name: "NodeDown", Severity: monitoring.Warning, State: prometheus.Pending,
+			Name: "RabbitMQNodeDown", Severity: monitoring.Warning, State: prometheus.Pending,
 			Since:   time.Now().Add(-40 * time.Second),
-			Summary: "Node <b>rabbit2</b> does not answer.", Means: "The node does not run.",
+			Summary: "Node <b>rabbit2</b> does not answer.", Description: "The node does not run.",
 		},
 	}},
-	Observe: func(context.Context) (Picture, error) {
-		return Picture{
+	Observe: func(context.Context) (Diagram, error) {
+		return Diagram{
 			Nodes: []Node{
-				{Name: "rabbit1", State: "serving", Good: true, Leaders: 5, Connections: 12, Memory: 0.31,
+				{Name: "rabbit1", State: "serving", Healthy: true, Leaders: 5, Connections: 12, Memory: 0.31,
 					Peers: []string{"rabbit3"}},
 				{Name: "rabbit2", State: "exited", Peers: []string{}},
-				{Name: "rabbit3", State: "serving", Good: true, Leaders: 4, Connections: 9, Memory: 0.28,
+				{Name: "rabbit3", State: "serving", Healthy: true, Leaders: 4, Connections: 9, Memory: 0.28,
 					Peers: []string{"rabbit1"}},
 			},
-			Balancers: []Balancer{{Name: "haproxy", State: "running", Good: true,
+			Balancers: []Balancer{{Name: "haproxy", State: "running", Healthy: true,
 				Servers: []string{"rabbit1", "rabbit3"}}},
-			WorkingSidecars: 4, AllSidecars: 5, Problems: []string{"rabbit2: its container is exited"},
+			Problems: []string{"rabbit2: its container is exited"},
 		}, nil
 	},
 }
 
-// fiveNodePicture returns the data for a cluster diagram of five nodes that are spread over the given
+// fiveNodeDiagram returns the data for a cluster diagram of five nodes that are spread over the given
 // hosts. The last node does not accept clients.
-func fiveNodePicture(hosts ...string) Picture {
-	p := Picture{Problems: []string{}}
+func fiveNodeDiagram(hosts ...string) Diagram {
+	p := Diagram{Problems: []string{}}
 	hostOf := func(i int) string {
 		if len(hosts) == 0 {
 			return ""
@@ -102,25 +102,25 @@ func fiveNodePicture(hosts ...string) Picture {
 	names := []string{"rabbit1", "rabbit2", "rabbit3", "rabbit4", "rabbit5"}
 	for i, name := range names {
 		p.Nodes = append(p.Nodes, Node{
-			Name: name, Host: hostOf(i), State: "serving", Good: true, Leaders: 12, Connections: 1024, Memory: 0.4,
+			Name: name, Host: hostOf(i), State: "serving", Healthy: true, Leaders: 12, Connections: 1024, Memory: 0.4,
 			Peers: names[:4],
 		})
 	}
 	p.Nodes[4] = Node{Name: names[4], Host: hostOf(4), State: "not listening", Peers: []string{}}
-	p.Balancers = []Balancer{{Name: "haproxy", State: "running", Good: true, Servers: names[:4]}}
+	p.Balancers = []Balancer{{Name: "haproxy", State: "running", Healthy: true, Servers: names[:4]}}
 	if len(hosts) > 0 {
 		p.Balancers = []Balancer{
-			{Name: "haproxy-" + hosts[0], Host: hosts[0], State: "running", Good: true, Servers: names[:4]},
+			{Name: "haproxy-" + hosts[0], Host: hosts[0], State: "running", Healthy: true, Servers: names[:4]},
 			{Name: "haproxy-" + hosts[1], Host: hosts[1], State: "exited", Servers: []string{}},
 		}
 	}
 	return p
 }
 
-// withPicture returns a copy of degradedServer that serves the given picture.
-func withPicture(p Picture) Server {
+// withDiagram returns a copy of degradedServer that serves the given diagram.
+func withDiagram(p Diagram) Server {
 	s := degradedServer
-	s.Observe = func(context.Context) (Picture, error) { return p, nil }
+	s.Observe = func(context.Context) (Diagram, error) { return p, nil }
 	return s
 }
 
@@ -163,7 +163,7 @@ func TestTheBrowserDrawsEveryPanel(t *testing.T) {
 	}
 }
 
-func TestTheBrowserShowsAlertsAndThePicture(t *testing.T) {
+func TestTheBrowserShowsAlertsAndTheDiagram(t *testing.T) {
 	dom := browse(t, degradedServer, "", "--dump-dom")
 	assert.Contains(t, dom, "1 alert is firing, 1 critical; 1 problem")
 	assert.Contains(t, dom, "Load balancer haproxy has no node to send clients to.")
@@ -211,11 +211,11 @@ func TestZeroConfirmsAreFlaggedOnlyIfRequested(t *testing.T) {
 
 // The cluster diagram must be laid out horizontally on a wide screen and vertically on a phone. Each node
 // must be drawn inside its host.
-func TestThePictureFitsTheScreen(t *testing.T) {
-	dom := browse(t, withPicture(fiveNodePicture()), "", "--dump-dom", "--window-size=1280,800")
+func TestTheDiagramFitsTheScreen(t *testing.T) {
+	dom := browse(t, withDiagram(fiveNodeDiagram()), "", "--dump-dom", "--window-size=1280,800")
 	assert.Contains(t, dom, `class="map across"`)
 	assert.NotContains(t, dom, `class="host"`)
-	multiHostServer := withPicture(fiveNodePicture("worker-1", "worker-2", "worker-3"))
+	multiHostServer := withDiagram(fiveNodeDiagram("worker-1", "worker-2", "worker-3"))
 	dom = browse(t, multiHostServer, "", "--dump-dom", "--window-size=360,800")
 	assert.Contains(t, dom, `class="map down"`)
 	assert.Equal(t, 3, strings.Count(dom, `class="host"`))
@@ -247,7 +247,7 @@ func TestSummaryIsNotHealthyBeforeDataArrives(t *testing.T) {
 	}
 	const healthySummary = "[Nothing is wrong, and no alerts are firing.]"
 	assert.NotContains(t, summaries(degradedServer), healthySummary)
-	healthy := withPicture(Picture{Nodes: []Node{}, Balancers: []Balancer{}, Problems: []string{}})
+	healthy := withDiagram(Diagram{Nodes: []Node{}, Balancers: []Balancer{}, Problems: []string{}})
 	healthy.Source = waveSource{}
 	assert.Contains(t, summaries(healthy), healthySummary)
 }
@@ -267,9 +267,9 @@ func TestUnresponsiveHostDoesNotDelayAlerts(t *testing.T) {
 	requested := make(chan struct{}, 100)
 	s := degradedServer
 	s.Source = notifyingSource{requested: requested}
-	s.Observe = func(ctx context.Context) (Picture, error) {
+	s.Observe = func(ctx context.Context) (Diagram, error) {
 		<-ctx.Done()
-		return Picture{}, ctx.Err()
+		return Diagram{}, ctx.Err()
 	}
 	// The debugging port keeps headless Chromium open after the page has loaded.
 	browser := chromiumCommand(t, s.Handler(), "", "--remote-debugging-port=0")
@@ -295,8 +295,8 @@ func TestScreenshots(t *testing.T) {
 		t.Skip("set " + screenshotsVariable + " to a directory to save screenshots of the page")
 	}
 	saveScreenshots(t, degradedServer, "example")
-	saveScreenshots(t, withPicture(fiveNodePicture()), "five-nodes")
-	saveScreenshots(t, withPicture(fiveNodePicture("worker-1", "worker-2", "worker-3")), "hosts")
+	saveScreenshots(t, withDiagram(fiveNodeDiagram()), "five-nodes")
+	saveScreenshots(t, withDiagram(fiveNodeDiagram("worker-1", "worker-2", "worker-3")), "hosts")
 }
 
 // saveScreenshots saves desktop and phone screenshots of the page, in light and dark mode. It does nothing

@@ -37,7 +37,7 @@ type Server struct {
 	Stack  monitoring.Stack
 	Source Source
 	// Observe returns the current data for the diagram of the cluster.
-	Observe func(context.Context) (Picture, error)
+	Observe func(context.Context) (Diagram, error)
 }
 
 // Handler returns the dashboard's HTTP handler. It only accepts requests that are addressed to localhost or
@@ -58,9 +58,9 @@ func (s Server) Handler() http.Handler {
 		alerts, err := s.Source.Alerts(r.Context())
 		reply(w, append([]prometheus.Alert{}, alerts...), err)
 	})
-	mux.HandleFunc("GET /api/picture", func(w http.ResponseWriter, r *http.Request) {
-		picture, err, _ := observations.Do("", func() (any, error) { return s.Observe(r.Context()) })
-		reply(w, picture, err)
+	mux.HandleFunc("GET /api/diagram", func(w http.ResponseWriter, r *http.Request) {
+		diagram, err, _ := observations.Do("", func() (any, error) { return s.Observe(r.Context()) })
+		reply(w, diagram, err)
 	})
 	mux.HandleFunc("GET /api/series", s.serveSeries)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

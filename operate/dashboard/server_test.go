@@ -39,7 +39,7 @@ func (f fakeSource) Range(
 }
 
 func (fakeSource) Alerts(context.Context) ([]prometheus.Alert, error) {
-	return []prometheus.Alert{{Name: "NodeDown", State: prometheus.Firing}}, nil
+	return []prometheus.Alert{{Name: "RabbitMQNodeDown", State: prometheus.Firing}}, nil
 }
 
 // get sends a GET request with the given Host header to the server.
@@ -54,12 +54,12 @@ func get(t *testing.T, s Server, host, path string) *httptest.ResponseRecorder {
 
 var testServer = Server{
 	Stack: monitoring.Stack{Name: "dev"}, Source: fakeSource{},
-	Observe: func(context.Context) (Picture, error) { return Picture{Nodes: []Node{{Name: "rabbit1"}}}, nil },
+	Observe: func(context.Context) (Diagram, error) { return Diagram{Nodes: []Node{{Name: "rabbit1"}}}, nil },
 }
 
 func TestThePageIsSelfContained(t *testing.T) {
 	page := get(t, testServer, "127.0.0.1:8900", "/").Body.String()
-	for _, file := range []string{"style.css", "plot.js", "picture.js", "page.js"} {
+	for _, file := range []string{"style.css", "plot.js", "diagram.js", "page.js"} {
 		assert.Contains(t, page, `"`+file+`"`)
 		assert.Equal(t, 200, get(t, testServer, "127.0.0.1:8900", "/"+file).Code)
 	}

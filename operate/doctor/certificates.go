@@ -18,11 +18,11 @@ type CertificateStatus struct {
 	// Subject is the name of the node, or the container name of the load balancer.
 	Subject string `json:"subject"`
 	// Expires is the earliest expiry time in the presented chain. It is zero if the chain could not be read.
-	Expires time.Time `json:"ends,omitzero"`
+	Expires time.Time `json:"expires,omitzero"`
 	// WarnAfter is the time after which the certificate counts as expiring soon.
 	WarnAfter time.Time `json:"-"`
 	// VerifyError is the reason why clients reject the certificate. It is empty if they accept it.
-	VerifyError string `json:"refused,omitempty"`
+	VerifyError string `json:"verifyError,omitempty"`
 }
 
 // observeCertificates fetches the certificates of all nodes and load balancers. It skips any node or load
@@ -60,14 +60,14 @@ func observeCertificates(ctx context.Context, c *cluster.Cluster) []CertificateS
 var certificateRules = []rule[CertificateStatus]{
 	{
 		// skipsRemainingRules skips the next rule, so that a rejected certificate is not also reported as expiring.
-		kind: "certificate-refused", skipsRemainingRules: true,
+		kind: "certificate-invalid", skipsRemainingRules: true,
 		check: func(_ *Status, c CertificateStatus) string {
 			return reportIf(c.VerifyError != "", "clients reject its certificate: %s", c.VerifyError)
 		},
 		explain: explainCertificate,
 	},
 	{
-		kind: "certificate-ends", isWarning: true,
+		kind: "certificate-expiring-soon", isWarning: true,
 		check: func(s *Status, c CertificateStatus) string {
 			remaining := c.Expires.Sub(s.Time)
 			return reportIf(s.Time.After(c.WarnAfter),
@@ -80,7 +80,7 @@ var certificateRules = []rule[CertificateStatus]{
 
 // explainCertificate returns the runbook for a certificate problem, and the shell commands that fix it.
 func explainCertificate(e *Examination, _ CertificateStatus) (string, []string) {
-	return monitoring.RunbookCertificateFails,
+	return monitoring.RunbookCertificateInvalid,
 		[]string{
 			"# If the stack uses your own certificate, add --certificate chain.pem --key key.pem to this command:",
 			shellCommand("warren", "renew", "--stack", e.Stack),

@@ -33,7 +33,7 @@ func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 	for _, d := range doctor.Diagnose(examination) {
 		// Earlier tests can leave the leaders concentrated on the nodes that they did not restart, and
 		// the errors that they provoked stay in the log.
-		assert.Contains(t, []string{"leaders-not-spread", "clients-get-errors"}, d.Name, d.Found)
+		assert.Contains(t, []string{"leaders-unbalanced", "client-errors"}, d.Name, d.Summary)
 	}
 	require.NotNil(t, examination.Status.Spread)
 	for _, node := range examination.Status.Spread.Nodes {
@@ -53,17 +53,17 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 		diagnoses []string
 	}{
 		{"leader-killed", []string{"node-down", "replica-offline"}},
-		{"leader-paused", []string{"node-paused", doctor.LeftByFault}},
-		{"app-stopped", []string{"app-stopped", doctor.LeftByFault}},
+		{"leader-paused", []string{"node-paused", doctor.LeftoverFault}},
+		{"app-stopped", []string{"app-stopped", doctor.LeftoverFault}},
 		{"two-nodes-killed", []string{"node-down", "queue-without-leader"}},
-		{"all-nodes-killed", []string{"node-down", "queues-unknown"}},
-		{"pair-cut", []string{"partition", doctor.LeftByFault}},
-		{"cookie-changed", []string{"cookie-mismatch", "partition"}},
+		{"all-nodes-killed", []string{"node-down", "queue-listing-failed"}},
+		{"pair-cut", []string{"network-partition", doctor.LeftoverFault}},
+		{"cookie-changed", []string{"cookie-mismatch", "network-partition"}},
 		{"memory-alarm", []string{"memory-alarm"}},
 		{"disk-alarm", []string{"disk-alarm"}},
 		{"load-balancer-killed", []string{"load-balancer-down"}},
-		{"cut-from-load-balancer", []string{"server-down"}},
-		{"node-reset", []string{doctor.InconsistentMembership, "replica-offline"}},
+		{"cut-from-load-balancer", []string{"backend-server-down"}},
+		{"node-reset", []string{doctor.MembershipMismatch, "replica-offline"}},
 	} {
 		t.Run(test.fault, func(t *testing.T) {
 			f, err := fault.Find(test.fault)
@@ -111,19 +111,19 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		runDockerFixes(t, waitForDiagnosis(t, c, "app-stopped"))
 		livetest.WaitHealthy(t, c)
 	})
-	t.Run("not-replicated", func(t *testing.T) {
+	t.Run("queue-not-replicated", func(t *testing.T) {
 		livetest.DeclareQueue(t, c, "warren-test-classic", map[string]any{"x-queue-type": "classic"})
-		diagnosis := waitForDiagnosis(t, c, "not-replicated")
-		assert.Contains(t, diagnosis.Found, "warren-test-classic")
+		diagnosis := waitForDiagnosis(t, c, "queue-not-replicated")
+		assert.Contains(t, diagnosis.Summary, "warren-test-classic")
 		runDockerFixes(t, diagnosis)
 		for _, d := range livetest.Diagnoses(t, c) {
-			assert.NotEqual(t, "not-replicated", d.Name, d.Found)
+			assert.NotEqual(t, "queue-not-replicated", d.Name, d.Summary)
 		}
 	})
-	t.Run("too-few-replicas", func(t *testing.T) {
+	t.Run("queue-under-replicated", func(t *testing.T) {
 		target := livetest.DeclareQuorumQueue(t, c)
 		runOnNode(t, "rabbitmq-queues", "delete_member", "--vhost", "/", target.Queue, node.NodeName)
-		runDockerFixes(t, waitForDiagnosis(t, c, "too-few-replicas"))
+		runDockerFixes(t, waitForDiagnosis(t, c, "queue-under-replicated"))
 		livetest.WaitHealthy(t, c)
 	})
 	t.Run("queue-half-deleted", func(t *testing.T) {
@@ -141,7 +141,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 				name, n.NodeName))
 		}
 		diagnosis := waitForDiagnosis(t, c, "queue-half-deleted")
-		assert.Contains(t, diagnosis.Found, name)
+		assert.Contains(t, diagnosis.Summary, name)
 		runDockerFixes(t, diagnosis)
 		livetest.WaitHealthy(t, c)
 	})
@@ -150,8 +150,8 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		const name = "--warren-test-stream"
 		livetest.DeclareQueue(t, c, name, map[string]any{"x-queue-type": "stream"})
 		runOnNode(t, "rabbitmq-streams", "delete_replica", "--vhost", "/", "--", name, node.NodeName)
-		diagnosis := waitForDiagnosis(t, c, "too-few-replicas")
-		assert.Contains(t, diagnosis.Found, name)
+		diagnosis := waitForDiagnosis(t, c, "queue-under-replicated")
+		assert.Contains(t, diagnosis.Summary, name)
 		runDockerFixes(t, diagnosis)
 		livetest.WaitHealthy(t, c)
 	})
@@ -160,17 +160,17 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		runOnNode(t, "rabbitmq-queues", "delete_member", "--vhost", "/", target.Queue, node.NodeName)
 		runOnNode(t, "rabbitmq-queues", "add_member", "--vhost", "/", "--membership", "non_voter", target.Queue,
 			node.NodeName)
-		assert.Contains(t, waitForDiagnosis(t, c, "replica-not-voting").Found, node.Name)
+		assert.Contains(t, waitForDiagnosis(t, c, "replica-not-voting").Summary, node.Name)
 	})
-	t.Run("management-refuses", func(t *testing.T) {
+	t.Run("management-login-failed", func(t *testing.T) {
 		outputs := c.Outputs()
 		runOnNode(t, "rabbitmqctl", "change_password", outputs.Username, "another")
-		diagnosis := waitForDiagnosis(t, c, "management-refuses")
+		diagnosis := waitForDiagnosis(t, c, "management-login-failed")
 		runOnNode(t, "rabbitmqctl", "change_password", outputs.Username, outputs.Password)
 		assert.Contains(t, strings.Join(diagnosis.Fix, "\n"), "list_users")
 		livetest.WaitHealthy(t, c)
 	})
-	t.Run("leaders-not-spread", func(t *testing.T) {
+	t.Run("leaders-unbalanced", func(t *testing.T) {
 		// Put the leaders of six queues on one node, by declaring the queues there with the client-local locator.
 		for i := range 6 {
 			name := fmt.Sprintf("warren-test-%d", i)
@@ -187,12 +187,12 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 					}))
 			})
 		}
-		runStartFix(t, c, waitForDiagnosis(t, c, "leaders-not-spread"), "--all", c.Nodes()...)
+		runStartFix(t, c, waitForDiagnosis(t, c, "leaders-unbalanced"), "--all", c.Nodes()...)
 		require.NoError(t, wait.Until(contextWithTimeout(t), time.Second, "leaders to be spread",
 			func(ctx context.Context) error {
 				status, err := doctor.Observe(ctx, c)
 				for _, problem := range status.Problems() {
-					if problem.Kind == "leaders-not-spread" {
+					if problem.Kind == "leaders-unbalanced" {
 						err = fmt.Errorf("%s", problem)
 					}
 				}
@@ -210,12 +210,12 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		require.NoError(t, err)
 		_, err = c.Run(t.Context(), peer.Container, "rabbitmqctl", "forget_cluster_node", follower.NodeName)
 		require.NoError(t, err)
-		diagnosis := waitForDiagnosis(t, c, doctor.InconsistentMembership)
-		assert.Contains(t, diagnosis.Found, follower.Name)
+		diagnosis := waitForDiagnosis(t, c, doctor.MembershipMismatch)
+		assert.Contains(t, diagnosis.Summary, follower.Name)
 		runDockerFixes(t, diagnosis)
 		assert.NotContains(t, strings.Join(diagnosis.Fix, "\n"), "reset")
 		// As the diagnosis warns, the node's replicas still have to be restored, so this wait tolerates
-		// too-few-replicas problems. Which queues are missing a replica depends on what the node recovered by
+		// queue-under-replicated problems. Which queues are missing a replica depends on what the node recovered by
 		// itself.
 		require.NoError(t, wait.Until(contextWithTimeout(t), time.Second, "the node to be back",
 			func(ctx context.Context) error {
@@ -224,14 +224,14 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 					return err
 				}
 				for _, p := range status.Problems() {
-					if p.Severity == doctor.Failure && p.Kind != "too-few-replicas" {
+					if p.Severity == doctor.Failure && p.Kind != "queue-under-replicated" {
 						return fmt.Errorf("%s", p)
 					}
 				}
 				return nil
 			}))
 		for _, d := range livetest.Diagnoses(t, c) {
-			if d.Name == "too-few-replicas" {
+			if d.Name == "queue-under-replicated" {
 				runDockerFixes(t, d)
 			}
 		}

@@ -23,10 +23,10 @@ type Diagnosis struct {
 	// Name is the kind of the problem, such as "cookie-mismatch".
 	Name     string   `json:"name"`
 	Severity Severity `json:"severity"`
-	// Found describes what was observed, and where.
-	Found string `json:"found"`
-	// Means explains the likely cause, and the impact on the cluster and its clients.
-	Means string `json:"means"`
+	// Summary describes what was observed, and where.
+	Summary string `json:"summary"`
+	// Description explains the likely cause, and the impact on the cluster and its clients.
+	Description string `json:"description"`
 	// Fix lists the commands that fix the problem, in order. Lines that start with "#" are comments.
 	Fix []string `json:"fix"`
 	// Consequence is true if the problem is explained by another diagnosis, and should disappear when that one
@@ -34,32 +34,23 @@ type Diagnosis struct {
 	Consequence bool `json:"consequence"`
 }
 
-// Most diagnoses are named after the Kind of the one problem that they explain. These two combine several
-// findings, and have names of their own.
-const (
-	// InconsistentMembership means that the nodes disagree about which nodes are members of the cluster.
-	InconsistentMembership = "inconsistent-membership"
-	// LeftByFault means that a fault was injected and never healed.
-	LeftByFault = "left-by-fault"
-)
-
 // Diagnose returns a diagnosis for each problem in the examination. Causes come before their consequences.
 func Diagnose(e Examination) []Diagnosis {
 	var diagnoses []Diagnosis
 	problems := e.Status.Problems()
 	causes := slices.Clone(problems)
 	if len(e.Leftovers) > 0 {
-		causes = append(causes, Problem{Kind: LeftByFault})
+		causes = append(causes, Problem{Kind: LeftoverFault})
 		diagnoses = append(diagnoses, diagnoseLeftovers(e))
 	}
 	diagnoses = append(diagnoses, e.diagnoseMembership(problems)...)
 	for _, p := range problems {
-		if p.Kind == membershipDiffers {
+		if p.Kind == MembershipMismatch {
 			continue // diagnoseMembership has already combined these problems.
 		}
 		explanation, fix := p.explain(&e)
 		diagnoses = append(diagnoses, Diagnosis{
-			Name: string(p.Kind), Severity: p.Severity, Found: p.String(), Means: explanation,
+			Name: string(p.Kind), Severity: p.Severity, Summary: p.String(), Description: explanation,
 			Fix:         e.withEngineOptions(fix),
 			Consequence: slices.ContainsFunc(causes, p.isCausedBy),
 		})
@@ -82,9 +73,9 @@ func rank(d Diagnosis) int {
 
 func diagnoseLeftovers(e Examination) Diagnosis {
 	return Diagnosis{
-		Name: LeftByFault, Severity: Failure,
-		Found: strings.Join(e.Leftovers, "; "),
-		Means: "`warren verify` injected a fault and was killed before it could heal it. Ignore this if a run " +
+		Name: LeftoverFault, Severity: Failure,
+		Summary: strings.Join(e.Leftovers, "; "),
+		Description: "`warren verify` injected a fault and was killed before it could heal it. Ignore this if a run " +
 			"is still in progress, or if the change was made on purpose.",
 		Fix: []string{shellCommand("warren", "doctor", "--heal", "--stack", e.Stack)},
 	}

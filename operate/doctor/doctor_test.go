@@ -85,7 +85,7 @@ func TestHealthyClusterGetsNoDiagnosis(t *testing.T) {
 type diagnosisTest struct {
 	// name is the expected Diagnosis.Name.
 	name      string
-	wantFound string // a substring of Diagnosis.Found
+	wantFound string // a substring of Diagnosis.Summary
 	wantFix   string // a substring of Diagnosis.Fix
 	mutate    func(*examinationFixture)
 }
@@ -112,26 +112,26 @@ func diagnosisTests() []diagnosisTest {
 		{"node-paused", "rabbit2", "docker unpause warren-test-rabbit2", func(e *examinationFixture) {
 			takeDownRabbit2(e, "paused", false)
 		}},
-		{"node-not-up", "rabbit2", "docker logs --tail 50 warren-test-rabbit2", func(e *examinationFixture) {
+		{"node-not-started", "rabbit2", "docker logs --tail 50 warren-test-rabbit2", func(e *examinationFixture) {
 			takeDownRabbit2(e, "running", false)
 		}},
 		{"app-stopped", "rabbit2", "docker restart warren-test-rabbit2", func(e *examinationFixture) {
 			takeDownRabbit2(e, "running", true)
 		}},
-		{"amqp-silent", "rabbit2", "rabbitmq-diagnostics listeners", func(e *examinationFixture) {
+		{"amqp-listener-down", "rabbit2", "rabbitmq-diagnostics listeners", func(e *examinationFixture) {
 			e.Status.Nodes[1].AMQP = false
 		}},
 		{"node-drained", "rabbit2", "rabbitmq-upgrade revive", func(e *examinationFixture) {
 			e.Status.Nodes[1].Drained = true
 		}},
-		{"wrong-type", "rabbit2", "with a new node in place of rabbit2", func(e *examinationFixture) {
+		{"node-type-mismatch", "rabbit2", "with a new node in place of rabbit2", func(e *examinationFixture) {
 			e.Status.Nodes[1].Type = topology.RAM
 		}},
-		{"partition", "rabbit2: has no connection to rabbit1, rabbit3", "docker network inspect warren-test",
+		{"network-partition", "rabbit2: has no connection to rabbit1, rabbit3", "docker network inspect warren-test",
 			func(e *examinationFixture) {
 				e.Status.Nodes[1].Running = []string{"rabbit@rabbit2"}
 			}},
-		{"partition", "recorded a partition from rabbit1", "docker restart warren-test-rabbit2",
+		{"network-partition", "recorded a partition from rabbit1", "docker restart warren-test-rabbit2",
 			func(e *examinationFixture) {
 				e.Status.Nodes[1].Partitions = []string{"rabbit@rabbit1"}
 			}},
@@ -140,72 +140,72 @@ func diagnosisTests() []diagnosisTest {
 		}},
 		{"disk-alarm", "rabbit2", "docker exec warren-test-rabbit2 df -h /var/lib/rabbitmq",
 			func(e *examinationFixture) { e.Status.Nodes[1].DiskAlarm = true }},
-		{"memory-low", "rabbit2", "warren:memoryLimit", func(e *examinationFixture) {
+		{"memory-near-limit", "rabbit2", "warren:memoryLimit", func(e *examinationFixture) {
 			e.Status.Nodes[1].MemoryUsed = 9
 			e.Status.Nodes[1].MemoryLimit = 10
 		}},
-		{"disk-low", "rabbit2", "df -h", func(e *examinationFixture) {
+		{"disk-space-low", "rabbit2", "df -h", func(e *examinationFixture) {
 			e.Status.Nodes[1].DiskFree = 11
 			e.Status.Nodes[1].DiskFreeLimit = 10
 		}},
-		{"descriptors-low", "rabbit2", "warren:connectionMax", func(e *examinationFixture) {
+		{"file-descriptors-near-limit", "rabbit2", "warren:connectionMax", func(e *examinationFixture) {
 			e.Status.Nodes[1].Descriptors = Usage{Used: 9, Limit: 10}
 		}},
-		{"processes-low", "rabbit2", "list_connections", func(e *examinationFixture) {
+		{"erlang-processes-near-limit", "rabbit2", "list_connections", func(e *examinationFixture) {
 			e.Status.Nodes[1].Processes = Usage{Used: 9, Limit: 10}
 		}},
-		{"connections-low", "rabbit2", "warren:connectionMax", func(e *examinationFixture) {
+		{"connections-near-limit", "rabbit2", "warren:connectionMax", func(e *examinationFixture) {
 			e.Status.Nodes[1].Connections = 9
 			e.Status.ConnectionMax = 10
 		}},
-		{"nothing-confirmed", "are not receiving confirms", "warren status --queues", func(e *examinationFixture) {
+		{"no-publisher-confirms", "are not receiving confirms", "warren status --queues", func(e *examinationFixture) {
 			e.Status.Publishers = Publishers{Active: 1, Unconfirmed: 1}
 		}},
 		{"cookie-mismatch", "rabbit2", "docker restart warren-test-rabbit2",
 			func(e *examinationFixture) { e.Status.Nodes[1].CookieDigest = "another" }},
 		{"cookie-unreadable", "rabbit2", "docker restart warren-test-rabbit2",
 			func(e *examinationFixture) { e.Status.Nodes[1].CookieDigest = "" }},
-		{"inconsistent-membership", "rabbit2: does not count rabbit1, rabbit3", "warren up --stack test",
+		{"membership-mismatch", "rabbit2: does not count rabbit1, rabbit3", "warren up --stack test",
 			func(e *examinationFixture) {
 				splitOffRabbit2(e, nil)
 			}},
-		{"inconsistent-membership", "rabbit1: does not count rabbit2", "warren up --stack test", forgetRabbit2},
-		{"inconsistent-membership", "rabbit1: does not count rabbit2", "docker restart warren-test-rabbit2",
+		{"membership-mismatch", "rabbit1: does not count rabbit2", "warren up --stack test", forgetRabbit2},
+		{"membership-mismatch", "rabbit1: does not count rabbit2", "docker restart warren-test-rabbit2",
 			func(e *examinationFixture) {
 				takeDownRabbit2(e, "running", true)
 				forgetRabbit2(e)
 			}},
-		{"not-in-stack", "rabbit@rabbit9: is a member of the cluster according to", "warren up --stack test",
+		{"unexpected-member", "rabbit@rabbit9: is a member of the cluster according to", "warren up --stack test",
 			func(e *examinationFixture) {
 				addStrayMember(e, true)
 			}},
-		{"management-refuses", "rabbit2", "pulumi stack output password --show-secrets --stack test | " +
+		{"management-login-failed", "rabbit2", "pulumi stack output password --show-secrets --stack test | " +
 			"docker exec -i warren-test-rabbit2 rabbitmqctl change_password admin",
 			func(e *examinationFixture) {
 				takeDownRabbit2(e, "running", true)
 				e.Status.Nodes[1].AMQP = true
 				e.Status.Nodes[1].LoginRejected = true
 			}},
-		{"node-without-queues", "rabbit2", "warren up", func(e *examinationFixture) {
+		{"raft-system-stopped", "rabbit2", "warren up", func(e *examinationFixture) {
 			takeDownRabbit2(e, "running", true)
 			e.Status.Nodes[1].AMQP = true
 			e.Status.Nodes[1].LoginRejected = true
 			e.Status.Nodes[1].WithoutQueues = true
 		}},
-		{"management-silent", "rabbit2", "rabbitmq-diagnostics check_running", func(e *examinationFixture) {
+		{"management-unresponsive", "rabbit2", "rabbitmq-diagnostics check_running", func(e *examinationFixture) {
 			takeDownRabbit2(e, "running", true)
 			e.Status.Nodes[1].AMQP = true
 		}},
 		{"version-mismatch", "rabbit2", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.Nodes[1].Version = "4.2.1"
 		}},
-		{"series-differs", "rabbit2: runs RabbitMQ 4.3.6", "warren up --stack test", func(e *examinationFixture) {
+		{"series-mismatch", "rabbit2: runs RabbitMQ 4.3.6", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.Series = "4.4"
 		}},
 		{"feature-flag-mismatch", "rabbit2", "rabbitmqctl enable_feature_flag all", func(e *examinationFixture) {
 			e.Status.Nodes[1].FeatureFlags = []string{"quorum_queue"}
 		}},
-		{"queues-unknown", "no node answers", "Fix the node problems first", func(e *examinationFixture) {
+		{"queue-listing-failed", "no node answers", "Fix the node problems first", func(e *examinationFixture) {
 			e.Status.QueuesError = "no node answers"
 		}},
 		{"delay-queue-expires", "ha_queue: is a quorum queue that can expire", "default_queue_type",
@@ -221,7 +221,7 @@ func diagnosisTests() []diagnosisTest {
 			func(e *examinationFixture) {
 				e.Status.Queues[0].NonVoters = []string{"rabbit@rabbit3"}
 			}},
-		{"elections-repeat", "started an election", "docker stats", func(e *examinationFixture) {
+		{"frequent-leader-elections", "started an election", "docker stats", func(e *examinationFixture) {
 			e.Status.Queues[0].Electing = true
 			e.Status.Queues = slices.Repeat(e.Status.Queues[:1], 10)
 		}},
@@ -237,7 +237,7 @@ func diagnosisTests() []diagnosisTest {
 			stream.Online = stream.Online[:2]
 			e.Status.Queues = append(e.Status.Queues, stream)
 		}},
-		{"too-few-replicas", "events: has 2 of 3", "rabbitmq-streams add_replica --vhost / -- events " +
+		{"queue-under-replicated", "events: has 2 of 3", "rabbitmq-streams add_replica --vhost / -- events " +
 			"rabbit@rabbit3", func(e *examinationFixture) {
 			e.Status.Queues = append(e.Status.Queues, e.Status.Queues[0])
 			q := &e.Status.Queues[1]
@@ -246,24 +246,24 @@ func diagnosisTests() []diagnosisTest {
 			q.Members = q.Members[:2]
 			q.Online = q.Online[:2]
 		}},
-		{"helper-missing", "warren-test-keepalived", "warren up --stack test", func(e *examinationFixture) {
+		{"sidecar-missing", "warren-test-keepalived", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.Sidecars[0].State = "missing"
 		}},
-		{"helper-down", "warren-test-keepalived", "warren up --stack test", func(e *examinationFixture) {
+		{"sidecar-down", "warren-test-keepalived", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.Sidecars[0].State = "exited"
 		}},
-		{"helper-down", "warren-test-keepalived", "docker unpause warren-test-keepalived",
+		{"sidecar-down", "warren-test-keepalived", "docker unpause warren-test-keepalived",
 			func(e *examinationFixture) {
 				e.Status.Sidecars[0].State = "paused"
 			}},
-		{"helper-unhealthy", "warren-test-keepalived", "logs --tail 50 warren-test-keepalived",
+		{"sidecar-unhealthy", "warren-test-keepalived", "logs --tail 50 warren-test-keepalived",
 			func(e *examinationFixture) { e.Status.Sidecars[0].Health = "unhealthy" }},
-		{"certificate-ends", "certificate expires on", "warren renew --stack test", func(e *examinationFixture) {
+		{"certificate-expiring-soon", "certificate expires on", "warren renew --stack test", func(e *examinationFixture) {
 			e.Status.Certificates = []CertificateStatus{
 				{Subject: "rabbit1", Expires: e.Status.Time.Add(time.Hour), WarnAfter: e.Status.Time.Add(-time.Hour)},
 			}
 		}},
-		{"certificate-refused", "clients reject", "warren up --stack test", func(e *examinationFixture) {
+		{"certificate-invalid", "clients reject", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", VerifyError: "it has expired"}}
 		}},
 		{"queue-without-leader", "ha_queue", "rabbitmq-queues quorum_status --vhost / -- ha_queue",
@@ -271,13 +271,13 @@ func diagnosisTests() []diagnosisTest {
 		{"replica-offline", "on rabbit3 receive nothing", "restart_stopped", func(e *examinationFixture) {
 			e.Status.Queues[0].Online = e.Status.Queues[0].Online[:2]
 		}},
-		{"too-few-replicas", "has 1 of 3 replicas", "add_member --vhost / -- ha_queue rabbit@rabbit3",
+		{"queue-under-replicated", "has 1 of 3 replicas", "add_member --vhost / -- ha_queue rabbit@rabbit3",
 			func(e *examinationFixture) {
 				q := &e.Status.Queues[0]
 				q.Members = q.Members[:1]
 				q.Online = q.Online[:1]
 			}},
-		{"not-replicated", "legacy: is a classic queue",
+		{"queue-not-replicated", "legacy: is a classic queue",
 			"rabbitmqctl delete_queue --vhost / --if-empty --if-unused " +
 				"-- legacy", func(e *examinationFixture) {
 				e.Status.Queues = append(e.Status.Queues,
@@ -285,7 +285,7 @@ func diagnosisTests() []diagnosisTest {
 						Durable: true,
 						Members: []string{"rabbit@rabbit1"}})
 			}},
-		{"leaders-not-spread", "rabbit1", "warren start --all", func(e *examinationFixture) {
+		{"leaders-unbalanced", "rabbit1", "warren start --all", func(e *examinationFixture) {
 			e.Status.Queues = append(e.Status.Queues, e.Status.Queues[0], e.Status.Queues[0])
 		}},
 		{"load-balancer-down", "exited", "docker start warren-test-haproxy", func(e *examinationFixture) {
@@ -304,21 +304,21 @@ func diagnosisTests() []diagnosisTest {
 			e.Status.LoadBalancers[0].State = "running"
 			e.Status.LoadBalancers[0].Error = "401 Unauthorized"
 		}},
-		{"server-down", "rabbit2: accepts", "docker restart warren-test-haproxy", func(e *examinationFixture) {
+		{"backend-server-down", "rabbit2: accepts", "docker restart warren-test-haproxy", func(e *examinationFixture) {
 			e.Status.LoadBalancers[0].Servers[1].Status = "DOWN"
 		}},
-		{"server-wrongly-up", "rabbit2: does not accept", "docker restart warren-test-haproxy",
+		{"backend-server-stale", "rabbit2: does not accept", "docker restart warren-test-haproxy",
 			func(e *examinationFixture) {
 				e.Status.Nodes[1].AMQP = false
 			}},
-		{"server-missing", "rabbit3", "warren up --stack test", func(e *examinationFixture) {
+		{"backend-server-missing", "rabbit3", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.LoadBalancers[0].Servers = e.Status.LoadBalancers[0].Servers[:2]
 		}},
-		{"connections-not-spread", "rabbit2", "docker restart warren-test-haproxy", func(e *examinationFixture) {
+		{"connections-unbalanced", "rabbit2", "docker restart warren-test-haproxy", func(e *examinationFixture) {
 			e.Status.Spread = &Spread{Opened: 4,
 				Nodes: []NodeSpread{{Node: "rabbit1", Received: 4}, {Node: "rabbit2"}}}
 		}},
-		{"left-by-fault", "rabbit2: packet filters", "warren doctor --heal --stack test",
+		{"leftover-fault", "rabbit2: packet filters", "warren doctor --heal --stack test",
 			func(e *examinationFixture) {
 				e.Leftovers = []string{"rabbit2: packet filters in the chain WARREN-FAULT"}
 			}},
@@ -332,7 +332,7 @@ func TestDiagnoses(t *testing.T) {
 			test.mutate(&e)
 			diagnosis := findDiagnosis(t, e.diagnose(), test.name, test.wantFound)
 			assert.Contains(t, strings.Join(diagnosis.Fix, "\n"), test.wantFix)
-			assert.NotEmpty(t, diagnosis.Means)
+			assert.NotEmpty(t, diagnosis.Description)
 		})
 	}
 }
@@ -343,11 +343,11 @@ func TestSidecarDiagnosisDependsOnItsRole(t *testing.T) {
 		topology.RolePrometheus:     "requires one Prometheus", topology.RoleAlertmanager: "one Alertmanager",
 		topology.RoleGrafana: "Grafana is not required",
 	} {
-		for state, name := range map[string]string{"missing": "helper-missing", "exited": "helper-down"} {
+		for state, name := range map[string]string{"missing": "sidecar-missing", "exited": "sidecar-down"} {
 			e := healthyExamination()
 			e.Status.Sidecars = append(e.Status.Sidecars,
 				SidecarStatus{Container: "warren-test-sidecar", Role: role, State: state})
-			assert.Contains(t, findDiagnosis(t, e.diagnose(), name, "warren-test-sidecar").Means, explanation)
+			assert.Contains(t, findDiagnosis(t, e.diagnose(), name, "warren-test-sidecar").Description, explanation)
 		}
 	}
 }
@@ -382,7 +382,7 @@ func TestNodeDownDiagnosisMentionsALostMajority(t *testing.T) {
 	explanations := []string{monitoring.RunbookNodeDown, "Without a majority", "Without a majority"}
 	for i, explanation := range explanations {
 		setUnresponsive(&e.Status.Nodes[i], "exited", false, false)
-		assert.Contains(t, findDiagnosis(t, e.diagnose(), "node-down", "rabbit1").Means, explanation)
+		assert.Contains(t, findDiagnosis(t, e.diagnose(), "node-down", "rabbit1").Description, explanation)
 	}
 }
 
@@ -394,7 +394,7 @@ func TestEachLoadBalancerHasItsOwnProblems(t *testing.T) {
 	second.Servers = slices.Clone(second.Servers)
 	second.Servers[1].Status = "DOWN"
 	e.Status.LoadBalancers = append(e.Status.LoadBalancers, second)
-	assert.Contains(t, findDiagnosis(t, e.diagnose(), "server-down", "rabbit2").Fix,
+	assert.Contains(t, findDiagnosis(t, e.diagnose(), "backend-server-down", "rabbit2").Fix,
 		"docker restart warren-test-haproxy-h2")
 	e.Status.LoadBalancers[1].State = "exited"
 	e.Status.LoadBalancers[1].Error = "container exited"
@@ -402,12 +402,12 @@ func TestEachLoadBalancerHasItsOwnProblems(t *testing.T) {
 		"docker start warren-test-haproxy-h2")
 }
 
-// findDiagnosis returns the diagnosis with the given name whose Found field contains found. It fails the
+// findDiagnosis returns the diagnosis with the given name whose Summary field contains found. It fails the
 // test if there is none.
 func findDiagnosis(t *testing.T, diagnoses []Diagnosis, name, found string) Diagnosis {
 	t.Helper()
 	for _, d := range diagnoses {
-		if d.Name == name && strings.Contains(d.Found, found) {
+		if d.Name == name && strings.Contains(d.Summary, found) {
 			return d
 		}
 	}
@@ -421,8 +421,8 @@ func TestEveryKindOfProblemIsTested(t *testing.T) {
 		tested[test.name] = true
 	}
 	for _, kind := range allKinds() {
-		if kind == "membership-differs" {
-			kind = InconsistentMembership // Diagnose reports the problem under this name.
+		if kind == "membership-mismatch" {
+			kind = MembershipMismatch // Diagnose reports the problem under this name.
 		}
 		assert.True(t, tested[string(kind)], kind)
 	}
@@ -455,7 +455,7 @@ func TestCausesComeBeforeTheirConsequences(t *testing.T) {
 	assert.Equal(t, "node-down", diagnoses[0].Name)
 	assert.False(t, diagnoses[0].Consequence)
 	assert.True(t, findDiagnosis(t, diagnoses, "replica-offline", "rabbit2").Consequence)
-	assert.True(t, findDiagnosis(t, diagnoses, "server-wrongly-up", "rabbit2").Consequence)
+	assert.True(t, findDiagnosis(t, diagnoses, "backend-server-stale", "rabbit2").Consequence)
 }
 
 // Renewing a certificate does not start a stopped load balancer. A load balancer's failure therefore counts
@@ -478,7 +478,7 @@ func TestPartitionIsAConsequenceOfAnotherCookie(t *testing.T) {
 	e.Status.Nodes[1].Running = []string{"rabbit@rabbit2"}
 	diagnoses := e.diagnose()
 	assert.Equal(t, "cookie-mismatch", diagnoses[0].Name)
-	assert.True(t, findDiagnosis(t, diagnoses, "partition", "rabbit2").Consequence)
+	assert.True(t, findDiagnosis(t, diagnoses, "network-partition", "rabbit2").Consequence)
 }
 
 func TestNodeInASeparateClusterIsReportedOnce(t *testing.T) {
@@ -493,5 +493,5 @@ func TestNodeInASeparateClusterIsReportedOnce(t *testing.T) {
 	for _, d := range e.diagnose() {
 		names = append(names, d.Name)
 	}
-	assert.Equal(t, []string{InconsistentMembership}, names)
+	assert.Equal(t, []string{MembershipMismatch}, names)
 }

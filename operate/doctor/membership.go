@@ -12,14 +12,14 @@ import (
 // memberRules apply to each member of the cluster. The subject is the member's Erlang node name.
 var memberRules = []rule[string]{
 	{
-		kind: "not-in-stack",
+		kind: "unexpected-member",
 		check: func(s *Status, member string) string {
 			inStack := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.NodeName == member })
 			countedBy := s.nodeNames(func(n NodeStatus) bool { return slices.Contains(n.Members, member) })
 			return reportIf(!inStack, "is a member of the cluster according to %s, but is not a node of the stack",
 				joinNodeNames(countedBy))
 		},
-		explain: (*Examination).explainNotInStack,
+		explain: (*Examination).explainUnexpectedMember,
 	},
 }
 
@@ -40,7 +40,7 @@ func (e *Examination) diagnoseMembership(problems []Problem) []Diagnosis {
 	for _, node := range e.Status.Nodes {
 		var findings []string
 		for _, problem := range problems {
-			if problem.Kind == membershipDiffers && disputedNode(e.Status, problem.Subject) == node.Name {
+			if problem.Kind == MembershipMismatch && disputedNode(e.Status, problem.Subject) == node.Name {
 				findings = append(findings, problem.String())
 			}
 		}
@@ -97,8 +97,8 @@ func membershipVotes(status Status, node NodeStatus) int {
 func (e *Examination) diagnoseDisputedNode(node NodeStatus, findings []string) Diagnosis {
 	explanation, fix := e.explainRejoin(node)
 	return Diagnosis{
-		Name: InconsistentMembership, Severity: Failure, Found: strings.Join(findings, "; "), Fix: fix,
-		Means: fmt.Sprintf("%s and its peers disagree about which nodes are in the cluster. A node was reset or "+
+		Name: MembershipMismatch, Severity: Failure, Summary: strings.Join(findings, "; "), Fix: fix,
+		Description: fmt.Sprintf("%s and its peers disagree about which nodes are in the cluster. A node was reset or "+
 			"removed without the other side noticing. Until this is resolved, %s either cannot start or forms a "+
 			"separate cluster, which clients may mistake for the real one. %s",
 			node.Name, node.Name, explanation),
@@ -113,7 +113,7 @@ func (e *Examination) predicateHolds(predicate plan.Predicate, node NodeStatus) 
 }
 
 // explainRejoin explains how a node can rejoin the cluster, or why Warren leaves the node unchanged. It
-// returns the explanation for Diagnosis.Means, and the shell commands for Diagnosis.Fix.
+// returns the explanation for Diagnosis.Description, and the shell commands for Diagnosis.Fix.
 func (e *Examination) explainRejoin(node NodeStatus) (explanation string, fix []string) {
 	decision := e.decide(plan.ScopeJoin, node.NodeName)
 	if texts := refusalTexts(plan.NodeName(node.NodeName), decision); len(texts) > 0 {
@@ -216,9 +216,9 @@ func refusalTexts(node plan.NodeName, decisions ...plan.Decision) []string {
 	return texts
 }
 
-// explainNotInStack explains a cluster member that is not one of the stack's nodes. The planner decides
+// explainUnexpectedMember explains a cluster member that is not one of the stack's nodes. The planner decides
 // whether the member can be removed safely.
-func (e *Examination) explainNotInStack(member string) (string, []string) {
+func (e *Examination) explainUnexpectedMember(member string) (string, []string) {
 	node := plan.NodeName(member)
 	const origin = "This node is a member of the cluster but is not part of the stack. Either its removal " +
 		"was refused or interrupted, or the stack outputs are out of date. The node still counts towards " +

@@ -72,7 +72,7 @@ func TestNothingIsDestroyedWithoutAWarning(t *testing.T) {
 			}
 			for _, d := range e.diagnose() {
 				// The planner decides whether a member can be removed, and only allows it if nothing is lost.
-				if d.Name != "not-in-stack" {
+				if d.Name != "unexpected-member" {
 					assert.True(t, warnsBeforeDeleting(d.Fix), "%s: %q", d.Name, d.Fix)
 				}
 			}
@@ -88,9 +88,9 @@ func TestNodeWithQueuesOfItsOwnIsNeverReset(t *testing.T) {
 		if !deployed {
 			markNotDeployed(&e)
 		}
-		d := findDiagnosis(t, e.diagnose(), InconsistentMembership, "rabbit2")
+		d := findDiagnosis(t, e.diagnose(), MembershipMismatch, "rabbit2")
 		assert.NotContains(t, strings.Join(d.Fix, "\n"), "reset")
-		assert.Contains(t, d.Means,
+		assert.Contains(t, d.Description,
 			"Warren leaves the node unchanged: rabbit@rabbit2 is in a cluster of its own and has queues")
 	}
 }
@@ -105,7 +105,7 @@ func TestNodeThatDoesNotRunIsNeverReset(t *testing.T) {
 		if !deployed {
 			markNotDeployed(&e)
 		}
-		d := findDiagnosis(t, e.diagnose(), InconsistentMembership, "rabbit2")
+		d := findDiagnosis(t, e.diagnose(), MembershipMismatch, "rabbit2")
 		for _, line := range d.Fix {
 			assert.False(t, destructiveCommand.MatchString(line) && !strings.HasPrefix(line, "#"), line)
 		}
@@ -118,16 +118,16 @@ func TestNodeWithUnknownQueuesIsNeverReset(t *testing.T) {
 	splitOffRabbit2(&e, nil)
 	// Without an entry in separateQueues, the node fails to list its queues.
 	delete(e.Status.separateQueues, "rabbit2")
-	d := findDiagnosis(t, e.diagnose(), InconsistentMembership, "rabbit2")
+	d := findDiagnosis(t, e.diagnose(), MembershipMismatch, "rabbit2")
 	assert.NotContains(t, strings.Join(d.Fix, "\n"), " reset")
-	assert.Contains(t, d.Means, "The node may have the only copy of some data")
+	assert.Contains(t, d.Description, "The node may have the only copy of some data")
 }
 
 func TestEmptyNodeOfAnUnmanagedClusterMayBeReset(t *testing.T) {
 	e := healthyExamination()
 	markNotDeployed(&e)
 	splitOffRabbit2(&e, []queue{})
-	d := findDiagnosis(t, e.diagnose(), InconsistentMembership, "rabbit2")
+	d := findDiagnosis(t, e.diagnose(), MembershipMismatch, "rabbit2")
 	fix := strings.Join(d.Fix, "\n")
 	assert.Contains(t, fix, "docker exec warren-test-rabbit2 rabbitmqctl reset")
 	warningIndex := strings.Index(fix, "that exist only on rabbit2")
@@ -144,28 +144,28 @@ func TestMemberThatMayNotLeaveIsNotForgotten(t *testing.T) {
 		VHost: "/", Name: "$(rm -rf)", Type: "classic", Durable: true, State: "running",
 		Leader: "rabbit@rabbit9", Members: []string{"rabbit@rabbit9"}, Online: []string{"rabbit@rabbit9"},
 	})
-	d := findDiagnosis(t, e.diagnose(), "not-in-stack", "rabbit@rabbit9")
-	assert.Contains(t, d.Means,
+	d := findDiagnosis(t, e.diagnose(), "unexpected-member", "rabbit@rabbit9")
+	assert.Contains(t, d.Description,
 		"Warren will not remove it: rabbit@rabbit9 cannot leave the cluster: it has the only copy of")
-	assert.Contains(t, d.Means, `delete_queue --vhost / --if-empty --if-unused -- '$(rm -rf)'`)
+	assert.Contains(t, d.Description, `delete_queue --vhost / --if-empty --if-unused -- '$(rm -rf)'`)
 	assert.NotContains(t, strings.Join(d.Fix, "\n"), "forget_cluster_node")
 }
 
 func TestMemberThatMayLeave(t *testing.T) {
 	e := healthyExamination()
 	addStrayMember(&e, true)
-	d := findDiagnosis(t, e.diagnose(), "not-in-stack", "rabbit@rabbit9")
-	assert.Contains(t, d.Means, "Next: drain rabbit@rabbit9")
+	d := findDiagnosis(t, e.diagnose(), "unexpected-member", "rabbit@rabbit9")
+	assert.Contains(t, d.Description, "Next: drain rabbit@rabbit9")
 	assert.Equal(t, []string{"warren up --stack test"}, d.Fix)
 
 	markNotDeployed(&e)
-	d = findDiagnosis(t, e.diagnose(), "not-in-stack", "rabbit@rabbit9")
+	d = findDiagnosis(t, e.diagnose(), "unexpected-member", "rabbit@rabbit9")
 	assert.Equal(t, "docker exec warren-test-rabbit1 rabbitmq-upgrade -n rabbit@rabbit9 drain", d.Fix[0])
 
 	e = healthyExamination()
 	markNotDeployed(&e)
 	addStrayMember(&e, false)
-	d = findDiagnosis(t, e.diagnose(), "not-in-stack", "rabbit@rabbit9")
+	d = findDiagnosis(t, e.diagnose(), "unexpected-member", "rabbit@rabbit9")
 	assert.Equal(t, "docker exec warren-test-rabbit1 rabbitmqctl forget_cluster_node rabbit@rabbit9", d.Fix[0])
 }
 
@@ -187,7 +187,7 @@ func TestMemberCannotLeaveAMinority(t *testing.T) {
 	e.Status.Nodes[2].Running = []string{"rabbit@rabbit3"}
 	e.Status.Queues[0].Leader = ""
 	e.Status.Queues[0].Online = []string{"rabbit@rabbit3"}
-	d := findDiagnosis(t, e.diagnose(), "not-in-stack", "rabbit@rabbit9")
+	d := findDiagnosis(t, e.diagnose(), "unexpected-member", "rabbit@rabbit9")
 	for _, line := range d.Fix {
 		assert.NotContains(t, line, "forget_cluster_node")
 	}

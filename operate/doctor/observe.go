@@ -294,7 +294,7 @@ func (n *NodeStatus) setOverview(o rabbitmq.Overview) {
 		n.DiskAlarm = m.DiskAlarm
 		n.DiskFree = int64(m.DiskFree)
 		n.DiskFreeLimit = int64(m.DiskFreeLimit)
-		n.Uptime = time.Duration(m.UptimeMillis) * time.Millisecond
+		n.UptimeSeconds = float64(m.UptimeMillis) / 1000
 		n.Descriptors = Usage{int64(m.FileDescriptors), int64(m.MaxFileDescriptors)}
 		n.Processes = Usage{int64(m.Processes), int64(m.MaxProcesses)}
 	}

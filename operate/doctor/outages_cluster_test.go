@@ -37,8 +37,8 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 	follow := func(t *testing.T, name, found, step string) {
 		t.Helper()
 		d := waitForDiagnosis(t, c, name)
-		t.Log(d.Found)
-		assert.Contains(t, d.Found, found)
+		t.Log(d.Summary)
+		assert.Contains(t, d.Summary, found)
 		assert.NotContains(t, strings.Join(d.Fix, "\n"), "delete_queue")
 		d.Fix = slices.DeleteFunc(d.Fix, func(line string) bool { return !strings.Contains(line, step) })
 		require.NotEmpty(t, d.Fix)
@@ -109,7 +109,7 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 		}
 		ctl(t, node, "eval", `T = rabbit_khepri_route_by_source_key, sys:replace_state(ets:info(T, owner),
 			fun(S) -> ets:delete(T, {{resource, <<"/">>, exchange, <<"amq.direct">>}, <<"a.*.#">>}), S end), ok.`)
-		assert.NotRegexp(t, "fanout|topic", waitForDiagnosis(t, c, "binding-ignored").Found)
+		assert.NotRegexp(t, "fanout|topic", waitForDiagnosis(t, c, "binding-ignored").Summary)
 		require.NoError(t, channel.QueueUnbind(queue, "a.*.#", "amq.direct", nil))
 	})
 	t.Run("connection that is blocked without an alarm", func(t *testing.T) {
@@ -126,13 +126,13 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 		}
 		ctl(t, node, "eval", `[begin catch exit(element(2, rabbit_vhost_sup_sup:get_vhost_sup(<<"/">>)), kill),
 			timer:sleep(2000) end || _ <- lists:seq(1, 4)].`)
-		assert.Contains(t, waitForDiagnosis(t, c, "client-not-served").Found, "vhost '/' is down")
+		assert.Contains(t, waitForDiagnosis(t, c, "client-check-failed").Summary, "vhost '/' is down")
 		follow(t, "vhost-stopped", "does not repair this", "restart_stopped")
 		livetest.WaitHealthy(t, c)
 	})
 	t.Run("stopped replicas", func(t *testing.T) {
 		ctl(t, node, "eval", stopReplica)
-		assert.Contains(t, waitForDiagnosis(t, c, "replica-offline").Found, "receive nothing")
+		assert.Contains(t, waitForDiagnosis(t, c, "replica-offline").Summary, "receive nothing")
 		for _, n := range c.Nodes()[:2] {
 			ctl(t, n, "eval", stopReplica)
 		}
@@ -145,9 +145,9 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 	})
 	t.Run("limits", func(t *testing.T) {
 		ctl(t, node, "set_user_limits", c.Outputs().Username, `{"max-channels":0}`)
-		follow(t, "client-not-served", "limit", "set_user_limits")
+		follow(t, "client-check-failed", "limit", "set_user_limits")
 		ctl(t, node, "eval", "application:set_env(rabbit, connection_max, 0).")
-		follow(t, "client-not-served", "node connection limit", "set_env")
+		follow(t, "client-check-failed", "node connection limit", "set_env")
 	})
 	t.Run("memory alarm", func(t *testing.T) {
 		ctl(t, node, "set_vm_memory_high_watermark", "absolute", "1000000")

@@ -13,12 +13,14 @@ type Kind string
 // These are the kinds that other code refers to by name. Every other kind appears only as a string literal
 // in the rule that detects it (see the rule type).
 const (
-	// NodeWithoutQueues means that RabbitMQ is running on a node whose queue replicas have all stopped.
-	NodeWithoutQueues Kind = "node-without-queues"
-	// NotReplicated means that a long-lived queue is a classic queue, and so exists on only one node.
-	NotReplicated Kind = "not-replicated"
-	// membershipDiffers means that a node does not count all of the stack's nodes as members of its cluster.
-	membershipDiffers Kind = "membership-differs"
+	// RaftSystemStopped means that RabbitMQ is running on a node whose queue replicas have all stopped.
+	RaftSystemStopped Kind = "raft-system-stopped"
+	// QueueNotReplicated means that a long-lived queue is a classic queue, and so exists on only one node.
+	QueueNotReplicated Kind = "queue-not-replicated"
+	// MembershipMismatch means that a node does not count all of the stack's nodes as members of its cluster.
+	MembershipMismatch = "membership-mismatch"
+	// LeftoverFault means that a fault was injected and never healed.
+	LeftoverFault = "leftover-fault"
 )
 
 // Severity indicates how serious a problem is.
@@ -33,7 +35,7 @@ const (
 
 // Problem is something that is wrong with a cluster.
 type Problem struct {
-	Kind     Kind     `json:"kind"`
+	Kind     Kind     `json:"name"`
 	Severity Severity `json:"severity"`
 	// Subject is the display name of the affected node, queue or container. A queue outside the default
 	// virtual host is shown as "vhost name".

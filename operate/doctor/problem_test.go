@@ -97,46 +97,46 @@ func problemTests() []problemTest {
 		{"node-paused", node, Failure, "is paused", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "paused", false, false)
 		}},
-		{"node-not-up", node, Failure, "the Erlang VM does not accept", func(s *statusFixture) {
+		{"node-not-started", node, Failure, "the Erlang VM does not accept", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "running", false, false)
 		}},
 		{"app-stopped", node, Failure, "but RabbitMQ is not", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "running", true, false)
 		}},
-		{"management-silent", node, Failure, "deadline", func(s *statusFixture) {
+		{"management-unresponsive", node, Failure, "deadline", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "running", true, true)
 		}},
-		{"management-refuses", node, Failure, `rejects user "admin"`,
+		{"management-login-failed", node, Failure, `rejects user "admin"`,
 			func(s *statusFixture) {
 				setUnresponsive(&s.Nodes[1], "running", true, true)
 				s.Nodes[1].LoginRejected = true
 			}},
-		{NodeWithoutQueues, node, Failure, "is running without its queues", func(s *statusFixture) {
+		{RaftSystemStopped, node, Failure, "is running without its queues", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "running", true, true)
 			s.Nodes[1].LoginRejected = true
 			s.Nodes[1].WithoutQueues = true
 		}},
-		{"amqp-silent", node, Failure, "does not listen", func(s *statusFixture) { s.Nodes[1].AMQP = false }},
+		{"amqp-listener-down", node, Failure, "does not listen", func(s *statusFixture) { s.Nodes[1].AMQP = false }},
 		{"node-drained", node, Failure, "maintenance", func(s *statusFixture) { s.Nodes[1].Drained = true }},
 		{"node-drained", node, Failure, "maintenance", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "running", true, false)
 			s.Nodes[1].Drained = true
 		}},
-		{"wrong-type", node, Failure, "a disc node but should be a ram node", func(s *statusFixture) {
+		{"node-type-mismatch", node, Failure, "a disc node but should be a ram node", func(s *statusFixture) {
 			s.Nodes[1].Type = topology.RAM
 		}},
-		{"membership-differs", node, Failure, "does not count rabbit1, rabbit3",
+		{"membership-mismatch", node, Failure, "does not count rabbit1, rabbit3",
 			func(s *statusFixture) {
 				s.Nodes[1].Members = []string{"rabbit@rabbit2"}
 				s.Nodes[1].Running = s.Nodes[1].Members
 			}},
-		{"not-in-stack", "rabbit@rabbit9", Failure, "is a member of the cluster according to rabbit2",
+		{"unexpected-member", "rabbit@rabbit9", Failure, "is a member of the cluster according to rabbit2",
 			func(s *statusFixture) {
 				s.Nodes[1].Members = append([]string{"rabbit@rabbit9"}, s.Nodes[1].Members...)
 			}},
-		{"partition", node, Failure, "has no connection to rabbit3",
+		{"network-partition", node, Failure, "has no connection to rabbit3",
 			func(s *statusFixture) { s.Nodes[1].Running = []string{"rabbit@rabbit1", "rabbit@rabbit2"} }},
-		{"partition", node, Failure, "has recorded a partition from rabbit1",
+		{"network-partition", node, Failure, "has recorded a partition from rabbit1",
 			func(s *statusFixture) { s.Nodes[1].Partitions = []string{"rabbit@rabbit1"} }},
 		{"memory-alarm", node, Failure, "uses 128.0 MiB of memory and the limit is 1.0 GiB",
 			func(s *statusFixture) {
@@ -146,34 +146,34 @@ func problemTests() []problemTest {
 			func(s *statusFixture) {
 				s.Nodes[1].DiskAlarm = true
 			}},
-		{"memory-low", node, Warning, "uses 900.0 MiB of memory, and will block publishers at 1.0 GiB",
+		{"memory-near-limit", node, Warning, "uses 900.0 MiB of memory, and will block publishers at 1.0 GiB",
 			func(s *statusFixture) {
 				s.Nodes[1].MemoryUsed = 900 << 20
 			}},
-		{"disk-low", node, Warning, "has 3.0 GiB of free",
+		{"disk-space-low", node, Warning, "has 3.0 GiB of free",
 			func(s *statusFixture) { s.Nodes[1].DiskFree = 3 << 30 }},
-		{"descriptors-low", node, Warning, "80 of at most 100 open files", func(s *statusFixture) {
+		{"file-descriptors-near-limit", node, Warning, "80 of at most 100 open files", func(s *statusFixture) {
 			s.Nodes[1].Descriptors = Usage{80, 100}
 		}},
-		{"processes-low", node, Warning, "80 of at most 100 Erlang processes", func(s *statusFixture) {
+		{"erlang-processes-near-limit", node, Warning, "80 of at most 100 Erlang processes", func(s *statusFixture) {
 			s.Nodes[1].Processes = Usage{80, 100}
 		}},
-		{"connections-low", node, Warning, "80 of at most 100 connections", func(s *statusFixture) {
+		{"connections-near-limit", node, Warning, "80 of at most 100 connections", func(s *statusFixture) {
 			s.ConnectionMax = 100
 			s.Nodes[1].Connections = 80
 		}},
-		{"connections-low", "", Warning, "has 180 connections, but can accept only 200 while one node",
+		{"connections-near-limit", "", Warning, "has 180 connections, but can accept only 200 while one node",
 			func(s *statusFixture) {
 				s.ConnectionMax = 100
 				for i := range s.Nodes {
 					s.Nodes[i].Connections = 60
 				}
 			}},
-		{"connections-low", "warren-test-haproxy", Warning, "80 of at most 100 connections",
+		{"connections-near-limit", "warren-test-haproxy", Warning, "80 of at most 100 connections",
 			func(s *statusFixture) {
 				s.LoadBalancers[0].Connections = Usage{80, 100}
 			}},
-		{"nothing-confirmed", "", Failure, "2 of 3 publishing channels are not receiving confirms",
+		{"no-publisher-confirms", "", Failure, "2 of 3 publishing channels are not receiving confirms",
 			func(s *statusFixture) {
 				s.Publishers = Publishers{Active: 3, Unconfirmed: 2}
 			}},
@@ -188,7 +188,7 @@ func problemTests() []problemTest {
 		{"version-mismatch", node, Failure, "Erlang version is 27.0", func(s *statusFixture) {
 			s.Nodes[1].ErlangVersion = "27.0"
 		}},
-		{"series-differs", node, Warning, "runs RabbitMQ 4.3.6, but the stack outputs specify 4.4",
+		{"series-mismatch", node, Warning, "runs RabbitMQ 4.3.6, but the stack outputs specify 4.4",
 			func(s *statusFixture) {
 				s.Series = "4.4"
 			}},
@@ -196,7 +196,7 @@ func problemTests() []problemTest {
 			func(s *statusFixture) { s.Nodes[1].FeatureFlags = []string{"quorum_queue"} }},
 		{"feature-flag-mismatch", node, Failure, "has the feature flags new_flag enabled",
 			func(s *statusFixture) { s.Nodes[1].FeatureFlags = []string{"khepri_db", "new_flag", "quorum_queue"} }},
-		{"queues-unknown", "", Failure, "no node answers", func(s *statusFixture) {
+		{"queue-listing-failed", "", Failure, "no node answers", func(s *statusFixture) {
 			s.Queues = nil
 			s.QueuesError = observe.ErrNoNodeAnswers.Error()
 		}},
@@ -211,12 +211,12 @@ func problemTests() []problemTest {
 		{"replica-offline", queueName, Failure, "replicas on rabbit3", func(s *statusFixture) {
 			s.Queues[0].Online = s.Queues[0].Online[:2]
 		}},
-		{"too-few-replicas", queueName, Failure, "has 2 of 3 replicas, on rabbit1, rabbit2",
+		{"queue-under-replicated", queueName, Failure, "has 2 of 3 replicas, on rabbit1, rabbit2",
 			func(s *statusFixture) {
 				s.Queues[0].Members = s.Queues[0].Members[:2]
 				s.Queues[0].Online = s.Queues[0].Online[:2]
 			}},
-		{"too-few-replicas", "events", Failure, "has 1 of 3 replicas", func(s *statusFixture) {
+		{"queue-under-replicated", "events", Failure, "has 1 of 3 replicas", func(s *statusFixture) {
 			s.Queues = append(s.Queues, streamOn(s.Nodes[:1]))
 		}},
 		{"queue-without-leader", "events", Failure, "online: rabbit1, rabbit2, rabbit3", func(s *statusFixture) {
@@ -232,7 +232,7 @@ func problemTests() []problemTest {
 				s.Queues[0].Leader = ""
 				s.Queues[0].Online = nil
 			}},
-		{"elections-repeat", "", Failure, "10 of 11 quorum queues started an election", func(s *statusFixture) {
+		{"frequent-leader-elections", "", Failure, "10 of 11 quorum queues started an election", func(s *statusFixture) {
 			for i := range 10 {
 				electing := s.Queues[0]
 				electing.Name = strconv.Itoa(i)
@@ -254,50 +254,50 @@ func problemTests() []problemTest {
 				VHost: "/", Name: "legacy", Type: "classic", State: "crashed", Members: []string{"rabbit@rabbit3"},
 			})
 		}},
-		{NotReplicated, "orders legacy", Warning, "exists only on rabbit3", func(s *statusFixture) {
+		{QueueNotReplicated, "orders legacy", Warning, "exists only on rabbit3", func(s *statusFixture) {
 			s.Queues = append(s.Queues, queue{VHost: "orders", Name: "legacy", Type: "classic", State: "running",
 				Durable: true,
 				Members: []string{"rabbit@rabbit3"}})
 		}},
-		{"leaders-not-spread", "rabbit1", Warning, "leads 3 of 3 quorum queues; an even share is 1",
+		{"leaders-unbalanced", "rabbit1", Warning, "leads 3 of 3 quorum queues; an even share is 1",
 			func(s *statusFixture) { s.Queues = append(s.Queues, s.Queues[0], s.Queues[0]) }},
 		{"load-balancer-down", "warren-test-haproxy", Failure, "container exited",
 			func(s *statusFixture) { s.LoadBalancers[0].Servers, s.LoadBalancers[0].Error = nil, "container exited" }},
-		{"server-down", node, Failure, "amqp proxy lists it as DOWN (L4CON)",
+		{"backend-server-down", node, Failure, "amqp proxy lists it as DOWN (L4CON)",
 			func(s *statusFixture) {
 				// Each node has two entries, so index 2 is rabbit2 in the amqp proxy.
 				server := &s.LoadBalancers[0].Servers[2]
 				server.Status = "DOWN"
 				server.Check = "L4CON"
 			}},
-		{"server-wrongly-up", node, Failure, "amqp proxy lists it as UP",
+		{"backend-server-stale", node, Failure, "amqp proxy lists it as UP",
 			func(s *statusFixture) { s.Nodes[1].AMQP = false }},
-		{"server-missing", node, Failure, "missing from the load balancer's amqp proxy",
+		{"backend-server-missing", node, Failure, "missing from the load balancer's amqp proxy",
 			func(s *statusFixture) {
 				s.LoadBalancers[0].Servers = slices.Delete(s.LoadBalancers[0].Servers, 2, 3)
 			}},
-		{"helper-missing", "warren-test-keepalived", Failure,
+		{"sidecar-missing", "warren-test-keepalived", Failure,
 			"which takes over the virtual address, does not exist",
 			func(s *statusFixture) { s.Sidecars[0].State = cluster.StateMissing }},
-		{"helper-unhealthy", "warren-test-keepalived", Failure, "its health check fails: no such file",
+		{"sidecar-unhealthy", "warren-test-keepalived", Failure, "its health check fails: no such file",
 			func(s *statusFixture) { s.Sidecars[0].Health, s.Sidecars[0].Reason = "unhealthy", "no such\n file" }},
-		{"helper-down", "warren-test-alertmanager", Failure,
+		{"sidecar-down", "warren-test-alertmanager", Failure,
 			"Alertmanager, which sends alert notifications, is exited",
 			func(s *statusFixture) {
 				s.Sidecars = append(s.Sidecars, SidecarStatus{Container: "warren-test-alertmanager",
 					Role: topology.RoleAlertmanager, State: "exited"})
 			}},
-		{"certificate-refused", "rabbit1", Failure, "unknown authority", func(s *statusFixture) {
+		{"certificate-invalid", "rabbit1", Failure, "unknown authority", func(s *statusFixture) {
 			s.Certificates = []CertificateStatus{{Subject: "rabbit1",
 				VerifyError: "x509: certificate signed by unknown authority"}}
 		}},
-		{"certificate-ends", "rabbit1", Warning, "in 29 days", func(s *statusFixture) {
+		{"certificate-expiring-soon", "rabbit1", Warning, "in 29 days", func(s *statusFixture) {
 			s.Certificates = []CertificateStatus{
 				{Subject: "rabbit1", Expires: s.Time.Add(29*24*time.Hour + time.Minute)},
 				{Subject: "rabbit2", Expires: s.Time.Add(31 * 24 * time.Hour)},
 			}
 		}},
-		{"connections-not-spread", node, Failure, "none of 6 test connections, but sent 3 to rabbit1, 3 to rabbit3",
+		{"connections-unbalanced", node, Failure, "none of 6 test connections, but sent 3 to rabbit1, 3 to rabbit3",
 			func(s *statusFixture) {
 				// Six test connections were opened. Each entry contains a node, the connections that it had before the
 				// test, and the test connections that reached it.
@@ -368,7 +368,7 @@ func TestQueuesInJSON(t *testing.T) {
 	assert.JSONEq(t, `[
 		{"vhost":"/","name":"ha_queue","type":"quorum","durable":false,"state":"running","leader":"rabbit@rabbit1",
 		 "members":["rabbit@rabbit1","rabbit@rabbit2","rabbit@rabbit3"],"online":["rabbit@rabbit1","rabbit@rabbit2"],
-		 "nonVoters":["rabbit@rabbit2"],"behind":{"rabbit@rabbit2":7},"groupSize":3,"messages":-1,"consumers":-1,
+		 "nonVoters":["rabbit@rabbit2"],"replicaLag":{"rabbit@rabbit2":7},"groupSize":3,"messages":-1,"consumers":-1,
 		 "unacknowledged":-1},
 		{"vhost":"/","name":"legacy","type":"classic","durable":false,"state":"down","leader":"rabbit@rabbit3",
 		 "members":["rabbit@rabbit3"],"online":null,"groupSize":1,"messages":-1,"consumers":-1,
@@ -454,7 +454,7 @@ func TestNodeThatIsDownIsNotCalledPartitioned(t *testing.T) {
 		status.Nodes[i].Running = []string{"rabbit@rabbit1", "rabbit@rabbit3"}
 	}
 	for _, problem := range status.Problems() {
-		assert.NotEqual(t, Kind("partition"), problem.Kind, problem)
+		assert.NotEqual(t, Kind("network-partition"), problem.Kind, problem)
 	}
 }
 
@@ -465,7 +465,7 @@ func TestMinorityNodeMayBeKeptFromClients(t *testing.T) {
 	// Index 2 is rabbit2 in the amqp proxy.
 	status.LoadBalancers[0].Servers[2].Status = "DOWN"
 	for _, problem := range status.Problems() {
-		assert.NotEqual(t, Kind("server-down"), problem.Kind, problem)
+		assert.NotEqual(t, Kind("backend-server-down"), problem.Kind, problem)
 	}
 }
 
@@ -490,7 +490,7 @@ func TestQueueMayHaveFewerReplicasThanNodes(t *testing.T) {
 func TestUnhealthyErrorListsOnlyFailures(t *testing.T) {
 	err := &UnhealthyError{[]Problem{
 		{Kind: "node-down", Severity: Failure, Subject: "rabbit2", Detail: "container is exited"},
-		{Kind: NotReplicated, Severity: Warning, Subject: "legacy", Detail: "a classic queue"},
+		{Kind: QueueNotReplicated, Severity: Warning, Subject: "legacy", Detail: "a classic queue"},
 	}}
 	assert.EqualError(t, err, "the cluster is not healthy: rabbit2: container is exited")
 }
@@ -523,7 +523,7 @@ func TestSlightlyUnevenLeadersAreTolerated(t *testing.T) {
 
 // The reply and broadcast queues of Celery and OpenStack cannot be quorum queues, and do not need to be.
 func TestTransientClassicQueuesAreNotReported(t *testing.T) {
-	i := slices.IndexFunc(classicRules, func(r rule[*plan.Queue]) bool { return r.kind == NotReplicated })
+	i := slices.IndexFunc(classicRules, func(r rule[*plan.Queue]) bool { return r.kind == QueueNotReplicated })
 	status := &Status{Nodes: make([]NodeStatus, 3)}
 	for _, q := range []plan.Queue{{}, {Durable: true, AutoDelete: true}, {Durable: true, Expires: true}} {
 		q.Type = plan.Classic

@@ -174,7 +174,7 @@ var agentRules = []rule[onNode[peer.Problem]]{
 	},
 	{
 		kind:   "coordination-stopped",
-		causes: []Kind{NodeWithoutQueues},
+		causes: []Kind{RaftSystemStopped},
 		check: func(_ *Status, p onNode[peer.Problem]) string {
 			return reportIf(p.item.Kind == peer.ReplicaStopped && p.item.VHost == "",
 				"its replica of %s has stopped%s", raftGroup{Name: p.item.Name},

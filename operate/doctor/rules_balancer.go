@@ -17,7 +17,7 @@ var balancerRules = []rule[LoadBalancerStatus]{
 		// This is a special case of the next rule, and reports the same kind of problem, but as a consequence of
 		// the rejected certificate.
 		kind: "load-balancer-down", skipsRemainingRules: true,
-		causes: []Kind{"certificate-refused"},
+		causes: []Kind{"certificate-invalid"},
 		check: func(s *Status, b LoadBalancerStatus) string {
 			certificateRejected := slices.ContainsFunc(s.Certificates, func(c CertificateStatus) bool {
 				return c.Subject == b.Container && c.VerifyError != ""
@@ -35,11 +35,11 @@ var balancerRules = []rule[LoadBalancerStatus]{
 	},
 	{
 		// The load balancer is running low on connections: their number is near its limit.
-		kind: "connections-low", isWarning: true,
+		kind: "connections-near-limit", isWarning: true,
 		check: func(s *Status, b LoadBalancerStatus) string {
 			return b.Connections.warnIfNearLimit("connections", s.topUsers(anyConnection))
 		},
-		explain: explainConnectionsLow[LoadBalancerStatus],
+		explain: explainConnectionLimit[LoadBalancerStatus],
 	},
 }
 
@@ -94,7 +94,7 @@ func (s *Status) servers(b LoadBalancerStatus) []server {
 // serverRules compare a load balancer's view of a node with the node's actual state.
 var serverRules = []rule[server]{
 	{
-		kind: "server-missing", skipsRemainingRules: true,
+		kind: "backend-server-missing", skipsRemainingRules: true,
 		check: func(_ *Status, entry server) string {
 			return reportIf(!entry.isListed, "is missing from the load balancer's %s proxy", entry.Proxy)
 		},
@@ -104,8 +104,8 @@ var serverRules = []rule[server]{
 		},
 	},
 	{
-		kind:   "server-down",
-		causes: []Kind{LeftByFault, "node-impaired", "node-drained"},
+		kind:   "backend-server-down",
+		causes: []Kind{LeftoverFault, "node-impaired", "node-drained"},
 		check: func(s *Status, entry server) string {
 			// The load balancer is right to exclude a node that has no queues or is in a minority. Other rules
 			// report those problems.
@@ -115,11 +115,11 @@ var serverRules = []rule[server]{
 				entry.StatusReason())
 		},
 		explain: func(_ *Examination, entry server) (string, []string) {
-			return monitoring.RunbookServerDown, restartBalancerIfPersistent(entry.balancer)
+			return monitoring.RunbookBackendServerDown, restartBalancerIfPersistent(entry.balancer)
 		},
 	},
 	{
-		kind:   "server-wrongly-up",
+		kind:   "backend-server-stale",
 		causes: nodeUnavailableKinds,
 		check: func(_ *Status, entry server) string {
 			return reportIf(!entry.node.AMQP && entry.Up(),
@@ -139,7 +139,7 @@ var serverRules = []rule[server]{
 var spreadRules = []rule[NodeSpread]{
 	{
 		// The node received no test connection, although a node that already had more sessions received one.
-		kind: "connections-not-spread",
+		kind: "connections-unbalanced",
 		check: func(s *Status, n NodeSpread) string {
 			var preferred []string
 			for _, other := range s.Spread.Nodes {

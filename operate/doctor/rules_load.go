@@ -18,7 +18,7 @@ var nodeWarnings = []rule[NodeStatus]{
 	{
 		// A node may lead 20% more queues than its even share, plus one queue. The share is computed from the
 		// nodes that are in service, so it is larger while other nodes are down or drained.
-		kind: "leaders-not-spread", isWarning: true,
+		kind: "leaders-unbalanced", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
 			queues, led := 0, 0
 			for _, q := range s.Queues {
@@ -35,7 +35,7 @@ var nodeWarnings = []rule[NodeStatus]{
 				"leads %d of %d quorum queues; an even share is %d", led, queues, share)
 		},
 		explain: func(e *Examination, _ NodeStatus) (string, []string) {
-			return monitoring.RunbookLeadersNotSpread,
+			return monitoring.RunbookLeadersUnbalanced,
 				[]string{"# This rebalances the leaders, and also starts any stopped nodes:",
 					shellCommand("warren", "start", "--all", "--stack", e.Stack)}
 		},
@@ -43,7 +43,7 @@ var nodeWarnings = []rule[NodeStatus]{
 	{
 		// Despite its name, MemoryLimit is RabbitMQ's high watermark and not the container's memory limit. The
 		// watermark is a fraction of the container's limit, so the node reaches the watermark first.
-		kind: "memory-low", isWarning: true,
+		kind: "memory-near-limit", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
 			return reportIf(!n.MemoryAlarm && Usage{n.MemoryUsed, n.MemoryLimit}.nearLimit(),
 				"uses %s of memory, and will block publishers at %s%s", FormatBytes(n.MemoryUsed),
@@ -61,7 +61,7 @@ var nodeWarnings = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "disk-low", isWarning: true,
+		kind: "disk-space-low", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
 			return reportIf(!n.DiskAlarm && n.shortOfDisk(),
 				"has %s of free disk space, and will block publishers at %s%s",
@@ -78,7 +78,7 @@ var nodeWarnings = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "descriptors-low", isWarning: true,
+		kind: "file-descriptors-near-limit", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
 			return n.Descriptors.warnIfNearLimit("open files", s.topUsersOn(n))
 		},
@@ -93,7 +93,7 @@ var nodeWarnings = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "processes-low", isWarning: true,
+		kind: "erlang-processes-near-limit", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
 			return n.Processes.warnIfNearLimit("Erlang processes", s.topUsersOn(n))
 		},
@@ -106,20 +106,20 @@ var nodeWarnings = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "connections-low", isWarning: true,
+		kind: "connections-near-limit", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
 			usage := Usage{int64(n.Connections), int64(s.ConnectionMax)}
 			return usage.warnIfNearLimit("connections", s.topUsersOn(n))
 		},
-		explain: explainConnectionsLow[NodeStatus],
+		explain: explainConnectionLimit[NodeStatus],
 	},
 }
 
 // clusterRules apply to the cluster as a whole.
 var clusterRules = []rule[struct{}]{
 	{
-		kind: "queues-unknown",
-		causes: append([]Kind{"management-refuses", "certificate-refused", "process-hung"},
+		kind: "queue-listing-failed",
+		causes: append([]Kind{"management-login-failed", "certificate-invalid", "process-hung"},
 			nodeUnavailableKinds...),
 		check: func(s *Status, _ struct{}) string {
 			return reportIf(s.QueuesError != "", "the queues cannot be listed: %s", s.QueuesError)
@@ -130,7 +130,7 @@ var clusterRules = []rule[struct{}]{
 		},
 	},
 	{
-		kind: "elections-repeat",
+		kind: "frequent-leader-elections",
 		check: func(s *Status, _ struct{}) string {
 			quorumQueues, electing := 0, 0
 			for _, q := range s.Queues {
@@ -148,7 +148,7 @@ var clusterRules = []rule[struct{}]{
 				"%d of %d quorum queues started an election during this check", electing, quorumQueues)
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
-			return monitoring.RunbookElectionsRepeat, []string{
+			return monitoring.RunbookFrequentLeaderElections, []string{
 				"# If a node has just failed or stopped, check again in a minute:", e.doctorCommand(),
 				"# If the problem persists, give the nodes more CPUs or faster disks, or pause publishers. To see the " +
 					"load:",
@@ -157,8 +157,8 @@ var clusterRules = []rule[struct{}]{
 		},
 	},
 	{
-		kind: "nothing-confirmed",
-		causes: []Kind{"queue-without-leader", "elections-repeat", "memory-alarm", "disk-alarm", "queue-full",
+		kind: "no-publisher-confirms",
+		causes: []Kind{"queue-without-leader", "frequent-leader-elections", "memory-alarm", "disk-alarm", "queue-full",
 			"queue-stopped", "process-hung", "raft-stalled"},
 		check: func(s *Status, _ struct{}) string {
 			p := s.Publishers
@@ -168,7 +168,7 @@ var clusterRules = []rule[struct{}]{
 				"%d of %d publishing channels are not receiving confirms", p.Unconfirmed, p.Active)
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
-			return monitoring.RunbookNothingConfirmed, []string{
+			return monitoring.RunbookNoPublisherConfirms, []string{
 				"# If a node has just failed or stopped, check again in a minute:", e.doctorCommand(),
 				"# If the problem persists, look for a full queue:",
 				shellCommand("warren", "status", "--queues", "--stack", e.Stack),
@@ -178,7 +178,7 @@ var clusterRules = []rule[struct{}]{
 		},
 	},
 	{
-		kind: "connections-low", isWarning: true,
+		kind: "connections-near-limit", isWarning: true,
 		check: func(s *Status, _ struct{}) string {
 			u := Usage{Limit: int64((len(s.Nodes) - 1) * s.ConnectionMax)}
 			for _, n := range s.Nodes {
@@ -188,11 +188,11 @@ var clusterRules = []rule[struct{}]{
 				"the cluster has %d connections, but can accept only %d while one node is down%s", u.Used, u.Limit,
 				s.topUsers(anyConnection))
 		},
-		explain: explainConnectionsLow[struct{}],
+		explain: explainConnectionLimit[struct{}],
 	},
 }
 
-func explainConnectionsLow[T any](e *Examination, _ T) (string, []string) {
+func explainConnectionLimit[T any](e *Examination, _ T) (string, []string) {
 	explanation := "At the connection limit, nodes refuse new clients and the load balancer makes them wait. " +
 		"When " +
 		"a node fails or restarts, the other nodes need spare capacity for its clients."

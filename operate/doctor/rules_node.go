@@ -14,8 +14,8 @@ import (
 
 // nodeUnavailableKinds are the kinds of problem that make a node unavailable to its peers.
 var nodeUnavailableKinds = []Kind{
-	"node-missing", "disk-missing", "node-down", "node-paused", "node-not-up", "app-stopped", NodeWithoutQueues,
-	"node-drained", "cookie-mismatch", "partition", membershipDiffers,
+	"node-missing", "disk-missing", "node-down", "node-paused", "node-not-started", "app-stopped", RaftSystemStopped,
+	"node-drained", "cookie-mismatch", "network-partition", MembershipMismatch,
 	"crash-loop", "vm-frozen", "boot-stalled",
 }
 
@@ -94,7 +94,7 @@ var nodeRules = []rule[NodeStatus]{
 	},
 	{
 		kind: "node-paused", skipsRemainingRules: true,
-		causes: []Kind{LeftByFault},
+		causes: []Kind{LeftoverFault},
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.State == "paused", "container %s is paused", n.Container)
 		},
@@ -162,8 +162,8 @@ var nodeRules = []rule[NodeStatus]{
 		explain: explainStuckNode,
 	},
 	{
-		// This rule must precede management-refuses, because a node in this state also rejects every login.
-		kind: NodeWithoutQueues, skipsRemainingRules: true,
+		// This rule must precede management-login-failed, because a node in this state also rejects every login.
+		kind: RaftSystemStopped, skipsRemainingRules: true,
 		check: func(_ *Status, n NodeStatus) string {
 			note := n.repairNote(peer.RaftSystemStopped, plan.QueueID{})
 			return reportIf(n.WithoutQueues || note != "", "is running without its queues%s", note)
@@ -182,7 +182,7 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "node-full",
+		kind: "node-limit-reached",
 		check: func(s *Status, n NodeStatus) string {
 			return reportIf(s.lackedResource(n) != "", "has reached a limit (%s), and accepts no more clients%s",
 				s.lackedResource(n), s.topUsersOn(n))
@@ -190,7 +190,7 @@ var nodeRules = []rule[NodeStatus]{
 		explain: explainFullNode,
 	},
 	{
-		kind: "management-refuses",
+		kind: "management-login-failed",
 		check: func(s *Status, n NodeStatus) string {
 			return reportIf(n.LoginRejected,
 				"the management API rejects user %q with the password from the stack outputs", s.Username)
@@ -228,7 +228,7 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "node-not-up", skipsRemainingRules: true,
+		kind: "node-not-started", skipsRemainingRules: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.unresponsive() && !n.VMListening,
 				"the container is running, but the Erlang VM does not accept connections: it is starting or "+
@@ -269,8 +269,8 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "management-silent", skipsRemainingRules: true,
-		causes: append([]Kind{"certificate-refused", "node-full"}, nodeUnavailableKinds...),
+		kind: "management-unresponsive", skipsRemainingRules: true,
+		causes: append([]Kind{"certificate-invalid", "node-limit-reached"}, nodeUnavailableKinds...),
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.unresponsive() && n.AMQP, "the management API does not respond: %s", n.Error)
 		},
@@ -285,7 +285,7 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "amqp-silent",
+		kind: "amqp-listener-down",
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(!n.unresponsive() && !n.AMQP, "RabbitMQ is running, but does not listen for AMQP clients")
 		},
@@ -315,8 +315,8 @@ var nodeRules = []rule[NodeStatus]{
 	},
 	{
 		kind: "node-impaired",
-		causes: []Kind{"client-not-served", "vhost-stopped", "coordination-stopped", "replica-offline",
-			"queue-stopped", "queue-half-deleted", "node-full"},
+		causes: []Kind{"client-check-failed", "vhost-stopped", "coordination-stopped", "replica-offline",
+			"queue-stopped", "queue-half-deleted", "node-limit-reached"},
 		check: func(_ *Status, n NodeStatus) string {
 			i := n.agentReport().Impairment
 			return reportIf(i != peer.Impairment{}, "cannot serve all clients%s%s%s",
@@ -330,7 +330,7 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "wrong-type",
+		kind: "node-type-mismatch",
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.Responds() && n.ActualType != n.Type,
 				"is a %s node but should be a %s node", n.ActualType, n.Type)
@@ -376,8 +376,8 @@ var nodeRules = []rule[NodeStatus]{
 	},
 	{
 		// This rule has no explain function, because its problems are not explained one by one.
-		// diagnoseMembership combines them into diagnoses of the kind InconsistentMembership.
-		kind: membershipDiffers,
+		// diagnoseMembership combines them into one diagnosis for each disputed node.
+		kind: MembershipMismatch,
 		check: func(s *Status, n NodeStatus) string {
 			unknown := s.nodeNames(func(peer NodeStatus) bool { return !slices.Contains(n.Members, peer.NodeName) })
 			return reportIf(n.Responds() && len(unknown) > 0,
@@ -385,8 +385,8 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind:   "partition",
-		causes: []Kind{"cookie-mismatch", membershipDiffers, LeftByFault},
+		kind:   "network-partition",
+		causes: []Kind{"cookie-mismatch", MembershipMismatch, LeftoverFault},
 		check: func(s *Status, n NodeStatus) string {
 			unseen := s.nodeNames(func(peer NodeStatus) bool {
 				return slices.Contains(n.Members, peer.NodeName) && !n.Sees(peer) && peer.Responds()
@@ -396,8 +396,8 @@ var nodeRules = []rule[NodeStatus]{
 		explain: explainPartition,
 	},
 	{
-		kind:   "partition",
-		causes: []Kind{"cookie-mismatch", membershipDiffers, LeftByFault},
+		kind:   "network-partition",
+		causes: []Kind{"cookie-mismatch", MembershipMismatch, LeftoverFault},
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(len(n.Partitions) > 0, "has recorded a partition from %s", joinNodeNames(n.Partitions))
 		},
@@ -420,7 +420,7 @@ func explainPartition(e *Examination, n NodeStatus) (string, []string) {
 			shellCommand("docker", "restart", n.Container),
 		}
 	}
-	return monitoring.RunbookNodesSeparated,
+	return monitoring.RunbookNetworkPartition,
 		[]string{shellCommand("docker", "network", "inspect", e.Network),
 			dockerExec(n, "rabbitmqctl", "cluster_status")}
 }
@@ -470,7 +470,7 @@ var uniformityRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "series-differs", isWarning: true,
+		kind: "series-mismatch", isWarning: true,
 		causes: []Kind{"version-mismatch"},
 		check: func(s *Status, n NodeStatus) string {
 			series, known := plan.SeriesOf(n.Version)

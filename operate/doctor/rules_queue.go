@@ -37,7 +37,7 @@ var classicRules = []rule[*plan.Queue]{
 		},
 	},
 	{
-		kind: NotReplicated, isWarning: true,
+		kind: QueueNotReplicated, isWarning: true,
 		check: func(s *Status, q *plan.Queue) string {
 			// Applications redeclare transient queues, such as reply queues, so those need no replicas.
 			longLived := q.Durable && !q.AutoDelete && !q.Expires
@@ -95,7 +95,7 @@ var replicaRules = []rule[*plan.Queue]{
 	},
 	{
 		kind: "queue-stopped", skipsRemainingRules: true,
-		causes: []Kind{NodeWithoutQueues},
+		causes: []Kind{RaftSystemStopped},
 		check: func(s *Status, q *plan.Queue) string {
 			return reportIf(s.allReplicasStopped(q), "its nodes (%s) are running, but none of its replicas is%s",
 				joinNodeNames(q.Members()), s.replicaNotes(q))
@@ -115,7 +115,7 @@ var replicaRules = []rule[*plan.Queue]{
 				joinNodeNames(q.Online()))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			return monitoring.RunbookQueueNoLeader, e.restartReplicasCommands(q)
+			return monitoring.RunbookQueueWithoutLeader, e.restartReplicasCommands(q)
 		},
 	},
 	{
@@ -175,7 +175,7 @@ var replicaRules = []rule[*plan.Queue]{
 		},
 	},
 	{
-		kind: "too-few-replicas",
+		kind: "queue-under-replicated",
 		check: func(s *Status, q *plan.Queue) string {
 			actual := len(q.Replicas)
 			missing := q.MissingReplicas(len(s.Nodes))
@@ -191,7 +191,7 @@ var replicaRules = []rule[*plan.Queue]{
 					missing--
 				}
 			}
-			return monitoring.RunbookTooFewReplicas +
+			return monitoring.RunbookQueueUnderReplicated +
 					" The commands below add the missing replicas. Each replica takes effect once it has caught up.",
 				fix
 		},

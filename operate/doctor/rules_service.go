@@ -79,10 +79,10 @@ func (s *Status) serviceProblems() (problems []Problem) {
 
 // clientRules report every test connection that failed, whether or not another rule explains why.
 var clientRules = []rule[clientFailure]{{
-	kind: "client-not-served",
+	kind: "client-check-failed",
 	causes: []Kind{
-		"vhost-stopped", "limit-reached", "vm-frozen", NodeWithoutQueues, "management-refuses", "process-hung",
-		"certificate-refused", "coordination-stopped", "partition", "node-full",
+		"vhost-stopped", "limit-reached", "vm-frozen", RaftSystemStopped, "management-login-failed", "process-hung",
+		"certificate-invalid", "coordination-stopped", "network-partition", "node-limit-reached",
 	},
 	isExplainedBy: explainsFailure,
 	check: func(s *Status, f clientFailure) string {
@@ -110,11 +110,11 @@ func explainsFailure(s *Status, f clientFailure, cause Problem) bool {
 			(cause.Subject == "user "+f.user || cause.Subject == "virtual host "+f.vhost)
 	case "vhost-stopped":
 		return sameNode && f.mentions("' is down")
-	case "management-refuses":
+	case "management-login-failed":
 		return sameNode && f.user == s.Username
-	case "certificate-refused":
+	case "certificate-invalid":
 		return f.mentions("tls", "x509")
-	case NodeWithoutQueues, "coordination-stopped":
+	case RaftSystemStopped, "coordination-stopped":
 		return sameNode
 	default:
 		return sameNode && !f.mentions("limit", "refused for user", "password", "ACCESS_REFUSED")
@@ -287,7 +287,7 @@ var groupRules = []rule[onNode[raftGroup]]{{
 var inspectionRules = []rule[onNode[inspection]]{
 	{
 		kind:   "process-missing",
-		causes: []Kind{NodeWithoutQueues},
+		causes: []Kind{RaftSystemStopped},
 		check: func(_ *Status, i onNode[inspection]) string {
 			return reportIf(len(i.item.Missing) > 0, "is running without %s", strings.Join(i.item.Missing, ", "))
 		},
@@ -310,7 +310,7 @@ var inspectionRules = []rule[onNode[inspection]]{
 		},
 	},
 	{
-		kind: "link-down", isWarning: true,
+		kind: "shovel-or-federation-down", isWarning: true,
 		check: func(_ *Status, i onNode[inspection]) string {
 			return reportIf(len(i.item.Links) > 0, "cannot run %s", strings.Join(i.item.Links, ", "))
 		},
@@ -559,8 +559,8 @@ func (e *Examination) redeclareCommands() []string {
 // logRules cover the clients that the doctor cannot imitate, because it does not know their passwords or
 // what they do.
 var logRules = []rule[loggedError]{{
-	kind: "clients-get-errors", isWarning: true,
-	causes: []Kind{"client-not-served", "limit-reached", "queue-down", "queue-stopped", "queue-without-leader"},
+	kind: "client-errors", isWarning: true,
+	causes: []Kind{"client-check-failed", "limit-reached", "queue-down", "queue-stopped", "queue-without-leader"},
 	check: func(s *Status, e loggedError) string {
 		ago := s.Time.Sub(e.last)
 		isLock := strings.Contains(e.reason, "resource_locked") // See ownerRules.
@@ -580,7 +580,7 @@ var logRules = []rule[loggedError]{{
 
 var uncheckedRules = []rule[string]{{
 	kind: "not-checked", isWarning: true,
-	causes: append([]Kind{"client-not-served", "process-hung", "management-silent"}, nodeUnavailableKinds...),
+	causes: append([]Kind{"client-check-failed", "process-hung", "management-unresponsive"}, nodeUnavailableKinds...),
 	check:  func(_ *Status, reason string) string { return "could not " + reason },
 	explain: func(e *Examination, _ string) (string, []string) {
 		return "A check could not be made, so the cluster may have a problem that is not listed.", []string{

@@ -83,11 +83,11 @@ func serviceDiagnosisTests() []diagnosisTest {
 	futile := channelRates{User: "app", VHost: "/"}
 	futile.Stats.Published.Rate, futile.Stats.Dropped.Rate, futile.Stats.Redelivered.Rate = 5, 5, 5
 	return []diagnosisTest{
-		{"client-not-served", "something new", "warren logs", rabbit2Refuses("something new")},
-		{"client-not-served", "is down", "restart_stopped",
+		{"client-check-failed", "something new", "warren logs", rabbit2Refuses("something new")},
+		{"client-check-failed", "is down", "restart_stopped",
 			rabbit2Refuses("refused for user: vhost '/' is down")},
-		{"client-not-served", "password", "warren up", rabbit2Refuses("username or password not allowed")},
-		{"client-not-served", "leaky (2), app (1)", "set_env(rabbit, connection_max, 103)",
+		{"client-check-failed", "password", "warren up", rabbit2Refuses("username or password not allowed")},
+		{"client-check-failed", "leaky (2), app (1)", "set_env(rabbit, connection_max, 103)",
 			rabbit2Refuses("connection refused: node connection limit (3) is reached")},
 		{"vhost-stopped", "does not repair this: repairs are off", "warren up",
 			agentOfRabbit2Reports(peer.Problem{Kind: peer.VHostStopped, VHost: "shop",
@@ -118,7 +118,7 @@ func serviceDiagnosisTests() []diagnosisTest {
 		{"client-not-reading", "rabbit2", "send_pend", hung(hungProcess{Module: "rabbit_writer"})},
 		{"process-missing", "ra_log_wal", "restart", insideRabbit2(inspection{Missing: []string{"ra_log_wal"}})},
 		{"raft-stalled", "ha_queue", "restart", insideRabbit2(inspection{Groups: []raftGroup{{Queue: haQueue}}})},
-		{"link-down", "shovel a", "docker logs", insideRabbit2(inspection{Links: []string{"shovel a"}})},
+		{"shovel-or-federation-down", "shovel a", "docker logs", insideRabbit2(inspection{Links: []string{"shovel a"}})},
 		{"queue-full", "5 messages", "list_policies", load(queueLoad{Rejects: true, Ready: 5, MaxLength: 5})},
 		{"queue-full", "limit is 100 B", "list_policies",
 			load(queueLoad{Rejects: true, Ready: 3, ReadyBytes: 90, MaxLength: -1, MaxBytes: 100})},
@@ -156,17 +156,17 @@ func serviceDiagnosisTests() []diagnosisTest {
 			e.Status.service.loggedErrors = addLoggedErrors(nil, "T operation queue.declare caused a channel "+
 				"exception resource_locked: cannot obtain exclusive access to locked queue 'ha_queue' in vhost '/'.")
 		})},
-		{"node-full", "file descriptors", "prlimit", reached("file descriptors")},
-		{"node-full", "rabbit2", "prlimit", both(rabbit2Refuses("no response"),
+		{"node-limit-reached", "file descriptors", "prlimit", reached("file descriptors")},
+		{"node-limit-reached", "rabbit2", "prlimit", both(rabbit2Refuses("no response"),
 			func(e *examinationFixture) { e.Status.service.outOfDescriptors = []string{"rabbit2"} })},
-		{"node-full", "ranch_connection_max", "set_max_connections", reached("ranch_connection_max")},
-		{"client-not-served", "limit (0)", `{"max-connections":100}`, withService(service{
+		{"node-limit-reached", "ranch_connection_max", "set_max_connections", reached("ranch_connection_max")},
+		{"client-check-failed", "limit (0)", `{"max-connections":100}`, withService(service{
 			failures: []clientFailure{{"rabbit2", "app", "/", "connection limit (0) is reached"}},
 			limits:   []limits{{VHost: "/", Value: map[string]int64{"max-connections": 0}}},
 		})},
 		{"messages-unroutable", "app in /", "declare", withService(service{channels: []channelRates{futile}})},
 		{"redelivery-loop", "app in /", "Stop the", withService(service{channels: []channelRates{futile}})},
-		{"clients-get-errors", "login refused", "warren logs",
+		{"client-errors", "login refused", "warren logs",
 			withService(service{loggedErrors: []loggedError{{reason: "login refused", count: 3}}})},
 		{"not-checked", "could not look", "warren doctor", withService(service{unchecked: []string{"look"}})},
 	}
@@ -268,7 +268,7 @@ func TestOnlyRelatedProblemsExplainARefusal(t *testing.T) {
 			limits:      []limits{{User: "leaky", Value: map[string]int64{"max-connections": 2}}},
 			inspections: map[string]inspection{"rabbit2": {Processes: make([]hungProcess, 1)}},
 		}
-		assert.Equal(t, explained, findDiagnosis(t, e.diagnose(), "client-not-served", "").Consequence, failure)
+		assert.Equal(t, explained, findDiagnosis(t, e.diagnose(), "client-check-failed", "").Consequence, failure)
 	}
 }
 

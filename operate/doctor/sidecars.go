@@ -73,7 +73,7 @@ func (sidecar SidecarStatus) OK() bool {
 // final set has matched, the later rules are skipped.
 var sidecarRules = []rule[SidecarStatus]{
 	{
-		kind: "helper-missing", skipsRemainingRules: true,
+		kind: "sidecar-missing", skipsRemainingRules: true,
 		check: func(_ *Status, sidecar SidecarStatus) string {
 			return reportIf(sidecar.State == cluster.StateMissing, "%s does not exist",
 				sidecarDescriptions[sidecar.Role])
@@ -83,8 +83,8 @@ var sidecarRules = []rule[SidecarStatus]{
 		},
 	},
 	{
-		kind: "helper-down", skipsRemainingRules: true,
-		causes: []Kind{LeftByFault},
+		kind: "sidecar-down", skipsRemainingRules: true,
+		causes: []Kind{LeftoverFault},
 		check: func(_ *Status, sidecar SidecarStatus) string {
 			return reportIf(sidecar.State != stateRunning, "%s is %s", sidecarDescriptions[sidecar.Role],
 				sidecar.State)
@@ -105,7 +105,7 @@ var sidecarRules = []rule[SidecarStatus]{
 		},
 	},
 	{
-		kind: "helper-unhealthy",
+		kind: "sidecar-unhealthy",
 		check: func(_ *Status, sidecar SidecarStatus) string {
 			return reportIf(!sidecar.OK(), "%s is running, but its health check fails%s",
 				sidecarDescriptions[sidecar.Role], reasonSuffix(sidecar.Reason))

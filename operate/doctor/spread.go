@@ -27,7 +27,7 @@ type NodeSpread struct {
 	// Before is the number of sessions that the node had before the test, according to the load balancer.
 	Before int `json:"before"`
 	// Received is the number of test connections that reached the node, according to the management API.
-	Received int `json:"landed"`
+	Received int `json:"received"`
 }
 
 const (

@@ -27,13 +27,13 @@ type Status struct {
 	ConnectionMax int `json:"connectionMax"`
 
 	// LoadBalancer is the first element of LoadBalancers.
-	LoadBalancer  LoadBalancerStatus   `json:"loadBalancer"`
+	LoadBalancer  LoadBalancerStatus   `json:"-"`
 	LoadBalancers []LoadBalancerStatus `json:"loadBalancers,omitempty"`
 	// Deployed is true if the stack outputs name a reconcile job, which shows that Pulumi deployed the
 	// cluster.
 	Deployed bool `json:"-"`
 	// Sidecars lists the keepalived and monitoring containers, if the stack has any.
-	Sidecars []SidecarStatus `json:"helpers"`
+	Sidecars []SidecarStatus `json:"sidecars"`
 	// Certificates lists the certificates of the nodes and load balancers. It is empty without TLS.
 	Certificates []CertificateStatus `json:"certificates,omitempty"`
 	// Series is the RabbitMQ release series, and Username is the administrator. Both come from the stack
@@ -70,14 +70,14 @@ type NodeStatus struct {
 	// Crash is the zero value unless the container has crashed recently.
 	Crash Crash `json:"crash,omitzero"`
 	// ContainerMemory is the container's memory limit in bytes, or 0 if it has none.
-	ContainerMemory int64 `json:"containerMemory,omitempty"`
+	ContainerMemory int64 `json:"containerMemoryLimitBytes,omitempty"`
 	// Agent is the status of the node's agent, or nil if the agent did not respond.
 	Agent *peer.Status `json:"agent,omitempty"`
 	// VMListening is true if the Erlang VM accepts connections from other nodes. The VM does so even while the
 	// RabbitMQ application is stopped.
-	VMListening bool `json:"runtime"`
+	VMListening bool `json:"vmListening"`
 	// AMQP is true if the node listens for AMQP clients.
-	AMQP bool `json:"amqp"`
+	AMQP bool `json:"amqpListening"`
 	// Error is the reason why the request to the node's management API failed. If it is set, the fields that
 	// come from that API are unknown.
 	Error string `json:"error,omitempty"`
@@ -85,7 +85,7 @@ type NodeStatus struct {
 	// have stopped.
 	WithoutQueues bool `json:"withoutQueues,omitempty"`
 	// LoginRejected is true if the management API rejected the credentials from the stack outputs.
-	LoginRejected bool `json:"refuses,omitempty"`
+	LoginRejected bool `json:"loginRejected,omitempty"`
 
 	// Version is the RabbitMQ version that the node runs.
 	Version       string `json:"version,omitempty"`
@@ -117,14 +117,14 @@ type NodeStatus struct {
 	MemoryAlarm bool `json:"memoryAlarm"`
 	DiskAlarm   bool `json:"diskAlarm"`
 	// Memory and disk values are in bytes. The limits are the thresholds at which RabbitMQ raises an alarm.
-	MemoryUsed    int64         `json:"memoryUsed"`
-	MemoryLimit   int64         `json:"memoryLimit"`
-	DiskFree      int64         `json:"diskFree"`
-	DiskFreeLimit int64         `json:"diskFreeLimit"`
-	Uptime        time.Duration `json:"uptime"` // in nanoseconds in JSON
+	MemoryUsed    int64   `json:"memoryUsedBytes"`
+	MemoryLimit   int64   `json:"memoryLimitBytes"`
+	DiskFree      int64   `json:"diskFreeBytes"`
+	DiskFreeLimit int64   `json:"diskFreeLimitBytes"`
+	UptimeSeconds float64 `json:"uptimeSeconds"`
 	// Descriptors counts open files and sockets. Processes counts Erlang processes.
-	Descriptors Usage `json:"descriptors"`
-	Processes   Usage `json:"processes"`
+	Descriptors Usage `json:"fileDescriptors"`
+	Processes   Usage `json:"erlangProcesses"`
 	// Connections counts AMQP clients. Leaders counts the queues that this node leads, and Replicas counts the
 	// queues that have a replica on it.
 	Connections int `json:"connections"`
@@ -208,10 +208,10 @@ func (queues Queues) MarshalJSON() ([]byte, error) {
 		Members    []plan.NodeName `json:"members"`
 		Online     []plan.NodeName `json:"online"`
 		NonVoters  []plan.NodeName `json:"nonVoters,omitempty"`
-		// Behind maps the node of each lagging replica to the number of committed log entries that it lacks.
-		Behind map[plan.NodeName]int64 `json:"behind,omitempty"`
-		// Elects is true if the queue started an election during the observation.
-		Elects    bool `json:"elects,omitempty"`
+		// ReplicaLag maps the node of each lagging replica to the number of committed log entries that it lacks.
+		ReplicaLag map[plan.NodeName]int64 `json:"replicaLag,omitempty"`
+		// Electing is true if the queue started an election during the observation.
+		Electing  bool `json:"electing,omitempty"`
 		GroupSize int  `json:"groupSize"`
 		Messages  int  `json:"messages"`
 		Consumers int  `json:"consumers"`
@@ -224,13 +224,13 @@ func (queues Queues) MarshalJSON() ([]byte, error) {
 		r := row{
 			QueueID: q.QueueID, Type: q.Type, Durable: q.Durable, AutoDelete: q.AutoDelete, State: q.Status,
 			Leader: q.Leader, Members: hostingNodes(q), Online: q.Online(), NonVoters: q.NonVoters(),
-			Elects: q.NewTerm,
-			Behind: map[plan.NodeName]int64{}, GroupSize: q.GroupSize(),
+			Electing:   q.NewTerm,
+			ReplicaLag: map[plan.NodeName]int64{}, GroupSize: q.GroupSize(),
 			Messages: q.Messages.Or(-1), Consumers: q.Consumers.Or(-1), Unacknowledged: q.Unacknowledged.Or(-1),
 		}
 		for _, replica := range q.Replicas {
 			if replica.Lag > 0 {
-				r.Behind[replica.Node] = replica.Lag
+				r.ReplicaLag[replica.Node] = replica.Lag
 			}
 		}
 		if !q.Replicated() {

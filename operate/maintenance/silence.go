@@ -49,9 +49,9 @@ func alertsOfNode(
 		containers[i] = regexp.QuoteMeta(name)
 	}
 	matchers = append(matchers, prometheus.Matcher{Label: "container", Pattern: strings.Join(containers, "|")})
-	// The QueueDown alert counts queues and has no node label, so it must be selected by name.
+	// The RabbitMQQueueDown alert counts queues and has no node label, so it must be selected by name.
 	if hasClassicQueues {
-		matchers = append(matchers, prometheus.Matcher{Label: "alertname", Pattern: "QueueDown"})
+		matchers = append(matchers, prometheus.Matcher{Label: "alertname", Pattern: "RabbitMQQueueDown"})
 	}
 	return matchers
 }

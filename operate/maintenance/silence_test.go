@@ -26,12 +26,12 @@ func TestOnlyAlertsOfRedundantContainersAreSilenced(t *testing.T) {
 	// On a single host, no other load balancer or monitoring container could take over, so only the node's own
 	// alerts are silenced.
 	assert.Equal(t, []string{"node=rabbit1", "container=warren-prod-rabbit1"}, patterns(nil, false))
-	// With three hosts, the alerts of the other containers on rabbit1's host are silenced too. QueueDown is
+	// With three hosts, the alerts of the other containers on rabbit1's host are silenced too. RabbitMQQueueDown is
 	// added because the node has classic queues.
 	assert.Equal(t, []string{
 		"node=rabbit1",
 		"container=warren-prod-rabbit1|warren-prod-haproxy-h1|warren-prod-prometheus-h1|warren-prod-alertmanager-h1",
-		"alertname=QueueDown",
+		"alertname=RabbitMQQueueDown",
 	}, patterns([]topology.Host{
 		{Name: "h1", Engine: "ssh://a", Address: "192.0.2.1"},
 		{Name: "h2", Engine: "ssh://b", Address: "192.0.2.2"},

@@ -33,11 +33,11 @@ type Alert struct {
 	State string `json:"state"`
 	// Since is the time at which the alert's expression became true.
 	Since time.Time `json:"since"`
-	// Summary describes what was observed, Means explains the impact, and Fix lists the first commands to run.
-	Summary string            `json:"summary"`
-	Means   string            `json:"means"`
-	Fix     []string          `json:"fix"`
-	Labels  map[string]string `json:"labels"`
+	// Summary describes what was observed, Description explains the impact, and Fix lists the first commands to run.
+	Summary     string            `json:"summary"`
+	Description string            `json:"description"`
+	Fix         []string          `json:"fix"`
+	Labels      map[string]string `json:"labels"`
 }
 
 // Alerts returns the stack's pending and firing alerts, most important first. It fails if an external
@@ -71,13 +71,13 @@ func (c *Client) Alerts(ctx context.Context) ([]Alert, error) {
 			continue // The alert belongs to another system that this Prometheus monitors.
 		}
 		alert := Alert{
-			Name:     labels["alertname"],
-			Severity: monitoring.Severity(labels[monitoring.LabelSeverity]),
-			State:    string(a.State),
-			Since:    a.ActiveAt,
-			Summary:  annotations[monitoring.AnnotationSummary],
-			Means:    annotations[monitoring.AnnotationDescription],
-			Labels:   labels,
+			Name:        labels["alertname"],
+			Severity:    monitoring.Severity(labels[monitoring.LabelSeverity]),
+			State:       string(a.State),
+			Since:       a.ActiveAt,
+			Summary:     annotations[monitoring.AnnotationSummary],
+			Description: annotations[monitoring.AnnotationDescription],
+			Labels:      labels,
 		}
 		if fix := annotations[monitoring.AnnotationFix]; fix != "" {
 			alert.Fix = strings.Split(fix, "\n")

@@ -61,10 +61,10 @@ func TestPrometheusIsQueriedOverTLS(t *testing.T) {
 func TestAlertsThatMatterMostComeFirst(t *testing.T) {
 	//nolint:lll // test data
 	client, requests := clientWithResponse(t, 200, `{"status":"success","data":{"alerts":[
-		{"labels":{"alertname":"NodeDown","severity":"warning"},"state":"firing","activeAt":"2026-01-02T03:04:05Z",
+		{"labels":{"alertname":"RabbitMQNodeDown","severity":"warning"},"state":"firing","activeAt":"2026-01-02T03:04:05Z",
 		 "annotations":{"summary":"Node rabbit1 does not answer.","description":"It does not run.","fix":"one\ntwo"}},
-		{"labels":{"alertname":"NoServers","severity":"critical"},"state":"pending","annotations":{}},
-		{"labels":{"alertname":"NoMajority","severity":"critical"},"state":"firing","annotations":{}}]}}`)
+		{"labels":{"alertname":"RabbitMQNoBackendServers","severity":"critical"},"state":"pending","annotations":{}},
+		{"labels":{"alertname":"RabbitMQNoMajority","severity":"critical"},"state":"firing","annotations":{}}]}}`)
 	alerts, err := client.Alerts(t.Context())
 	require.NoError(t, err)
 	var names []string
@@ -72,10 +72,10 @@ func TestAlertsThatMatterMostComeFirst(t *testing.T) {
 		names = append(names, a.Name)
 	}
 	// Firing alerts come before pending ones, and among those, critical alerts come before warnings.
-	assert.Equal(t, []string{"NoMajority", "NodeDown", "NoServers"}, names)
+	assert.Equal(t, []string{"RabbitMQNoMajority", "RabbitMQNodeDown", "RabbitMQNoBackendServers"}, names)
 	assert.Equal(t, []string{"one", "two"}, alerts[1].Fix)
-	// Means is the explanation of the alert's impact, from the "description" annotation.
-	assert.Equal(t, "It does not run.", alerts[1].Means)
+	// Description is the explanation of the alert's impact, from the "description" annotation.
+	assert.Equal(t, "It does not run.", alerts[1].Description)
 	assert.Equal(t, time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), alerts[1].Since)
 	assert.Len(t, OnlyFiring(alerts), 2)
 	user, password, _ := (*requests)[0].BasicAuth()
@@ -132,8 +132,8 @@ func externalClient(t *testing.T, groups string) *Client {
 		data := `{"groups":` + groups + `}`
 		if r.URL.Path == "/api/v1/alerts" {
 			data = `{"alerts":[
-				{"labels":{"alertname":"NodeDown","stack":"dev"},"state":"firing"},
-				{"labels":{"alertname":"NodeDown","stack":"staging"},"state":"firing"},
+				{"labels":{"alertname":"RabbitMQNodeDown","stack":"dev"},"state":"firing"},
+				{"labels":{"alertname":"RabbitMQNodeDown","stack":"staging"},"state":"firing"},
 				{"labels":{"alertname":"HostOutOfMemory"},"state":"firing"}]}`
 		}
 		_, _ = w.Write([]byte(`{"status":"success","data":` + data + `}`))
@@ -183,14 +183,14 @@ func startPrometheus(t *testing.T, data string) string {
 }
 
 // The Watchdog alert always fires, to show that alerting works, so Alerts must leave it out. The first of
-// the three servers is unreachable, and the other two report the same NodeDown alert.
+// the three servers is unreachable, and the other two report the same RabbitMQNodeDown alert.
 func TestAlertsOfAllServersAreListedOnceWithoutTheWatchdog(t *testing.T) {
 	client, err := NewClient(topology.Outputs{Monitoring: monitorsAt(
 		"http://127.0.0.1:1",
 		startPrometheus(t, `{"alerts":[{"labels":{"alertname":"Watchdog"},"state":"firing"},
-			{"labels":{"alertname":"NodeDown"},"state":"pending","activeAt":"2026-01-02T03:05:00Z"}]}`),
+			{"labels":{"alertname":"RabbitMQNodeDown"},"state":"pending","activeAt":"2026-01-02T03:05:00Z"}]}`),
 		startPrometheus(t, `{"alerts":[
-			{"labels":{"alertname":"NodeDown"},"state":"firing","activeAt":"2026-01-02T03:04:00Z"}]}`),
+			{"labels":{"alertname":"RabbitMQNodeDown"},"state":"firing","activeAt":"2026-01-02T03:04:00Z"}]}`),
 	)})
 	require.NoError(t, err)
 	alerts, err := client.Alerts(t.Context())

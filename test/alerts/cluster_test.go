@@ -54,7 +54,7 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 	memoryAlarm.Expect = checker.Expectation{}
 
 	t.Log("invalid receivers are rejected before anything is changed")
-	notifications, address := startWebhook(t, s, "MemoryAlarm")
+	notifications, address := startWebhook(t, s, "RabbitMQMemoryAlarm")
 	receivers := fmt.Sprintf("receivers: [{name: ops, webhook_configs: [{url: '%s'}]}]\n"+
 		"route: {group_wait: 1s}\n", address)
 	// Misspell a key, to make the receivers invalid.
@@ -90,7 +90,7 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 
 	t.Log("the same scenario fails if the rule in the running Prometheus is broken")
 	rules := monitoring.Rules(monitoring.FromFirstHost(out))
-	ruleIndex := slices.IndexFunc(rules, func(r monitoring.Rule) bool { return r.Name == "MemoryAlarm" })
+	ruleIndex := slices.IndexFunc(rules, func(r monitoring.Rule) bool { return r.Name == "RabbitMQMemoryAlarm" })
 	// The expression stays valid, but no longer matches when there is a memory alarm.
 	rules[ruleIndex].Expr += " + 1 == 1"
 	replaceRules(t, s, c, client, monitoring.RuleFile(c.Stack(), rules))

@@ -383,7 +383,7 @@ func testChangeAdministrator(t *testing.T, s *sharedStack) {
 	requireAdministrator(t, old, map[string]int{"by-hand": http.StatusOK, old.Password: http.StatusUnauthorized})
 
 	t.Log("the advice of warren doctor restores the stack's password")
-	for _, line := range adviceFor(t, s.c, "management-refuses") {
+	for _, line := range adviceFor(t, s.c, "management-login-failed") {
 		if strings.Contains(line, "change_password") {
 			output, err := s.Command(t.Context(), "sh", "-c", line).CombinedOutput()
 			require.NoError(t, err, "%s: %s", line, output)

@@ -364,7 +364,7 @@ func diagnoses(t *testing.T, c *cluster.Cluster) map[string]string {
 	t.Helper()
 	findings := map[string]string{}
 	for _, d := range livetest.Diagnoses(t, c) {
-		findings[d.Name] += d.Found + "\n"
+		findings[d.Name] += d.Summary + "\n"
 	}
 	return findings
 }

@@ -112,8 +112,8 @@ func diagnoses(ctx context.Context, c *cluster.Cluster) (map[string]string, erro
 	}
 	findings := map[string]string{}
 	for _, d := range doctor.Diagnose(examination) {
-		if d.Name != "leaders-not-spread" {
-			findings[d.Name] += d.Found + "\n"
+		if d.Name != "leaders-unbalanced" {
+			findings[d.Name] += d.Summary + "\n"
 		}
 	}
 	return findings, nil

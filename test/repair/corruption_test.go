@@ -98,12 +98,12 @@ func corruptSegment(t *testing.T, c *cluster.Cluster, node topology.NodeOutput) 
 	return path, "X" + original[1:]
 }
 
-// awaitBudgetAlerts waits until the given number of RepairBudgetExhausted alerts are firing for a node.
+// awaitBudgetAlerts waits until the given number of RabbitMQRepairBudgetExhausted alerts are firing for a node.
 func awaitBudgetAlerts(t *testing.T, c *cluster.Cluster, node topology.NodeOutput, want int) {
 	t.Helper()
 	client, err := prometheus.NewClient(c.Outputs())
 	require.NoError(t, err)
-	query := fmt.Sprintf(`ALERTS{alertname="RepairBudgetExhausted",alertstate="firing",agent=%q}`, node.Name)
+	query := fmt.Sprintf(`ALERTS{alertname="RabbitMQRepairBudgetExhausted",alertstate="firing",agent=%q}`, node.Name)
 	await(t, timeout, fmt.Sprintf("%d alerts", want), func(ctx context.Context) error {
 		alerts, err := client.Query(ctx, query)
 		if err != nil {

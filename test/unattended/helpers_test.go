@@ -211,7 +211,7 @@ type webhook struct {
 	receivers string
 
 	mu sync.Mutex
-	// notified has an entry such as "NodeDown rabbit1" for each firing alert in each notification. A
+	// notified has an entry such as "RabbitMQNodeDown rabbit1" for each firing alert in each notification. A
 	// notification about a resolved alert also lists the alerts of the same name that are still firing. Those
 	// are not recorded again.
 	notified   []string

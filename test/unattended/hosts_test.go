@@ -94,7 +94,7 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 			s.awaitQuiet(t)
 			s.webhook.clearNotifications()
 			require.NoError(t, s.lab.PowerOff(t.Context(), host))
-			s.webhook.await(t, "NodeDown "+node.Name)
+			s.webhook.await(t, "RabbitMQNodeDown "+node.Name)
 			// Only the first two hosts run a Prometheus, and each Prometheus watches the other.
 			hasMonitor := i < len(c.Outputs().Monitors())
 			if hasMonitor {
@@ -102,7 +102,7 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 			}
 			// Check that `warren status` shows the alert. Then wait long enough for the second Alertmanager to send
 			// a duplicate notification, if it were going to.
-			requireRefused(t, s.stack, "ALERT    NodeDown", "status")
+			requireRefused(t, s.stack, "ALERT    RabbitMQNodeDown", "status")
 			require.NoError(t, wait.Sleep(t.Context(), 20*time.Second))
 			s.webhook.assertNoDuplicates(t)
 
@@ -178,7 +178,7 @@ func (s site) requireDiskDiagnosis(t *testing.T, nodeIndex int) {
 	t.Helper()
 	eventually(t, "the diagnosis of the missing disk", func() bool {
 		return slices.ContainsFunc(livetest.Diagnoses(t, s.cluster), func(d doctor.Diagnosis) bool {
-			return d.Name == "disk-missing" && strings.Contains(d.Found, s.disks[nodeIndex].path)
+			return d.Name == "disk-missing" && strings.Contains(d.Summary, s.disks[nodeIndex].path)
 		})
 	})
 	assert.Empty(t, s.disks[nodeIndex].glob(t, "*/*"))
@@ -215,7 +215,7 @@ func TestMaintenanceOfEveryHost(t *testing.T) {
 			require.NoError(t, s.lab.PowerOff(t.Context(), host))
 			if i == 0 { // This host stays off until its alerts would have been sent.
 				s.awaitSilenced(t, node,
-					"NodeDown", "LoadBalancerDown", "PrometheusDown", "AlertmanagerDown", "QueueDown")
+					"RabbitMQNodeDown", "RabbitMQLoadBalancerDown", "PrometheusDown", "AlertmanagerDown", "RabbitMQQueueDown")
 			}
 			require.NoError(t, s.lab.PowerOn(t.Context(), host))
 			state, err := c.State(t.Context(), node.Container)
@@ -227,22 +227,22 @@ func TestMaintenanceOfEveryHost(t *testing.T) {
 			t.Logf("leaders after the start of %s: %v", node.Name, startReport.Leaders)
 		}
 		// Wait while the consumers are still connected. Once they have left, the messages in the classic queues
-		// make the alert ConsumersGone pending.
+		// make the alert RabbitMQNoConsumers pending.
 		s.awaitQuiet(t)
 	})
 	assert.Empty(t, s.webhook.notifications())
 	counts := slices.Collect(maps.Values(startReport.Leaders))
 	assert.LessOrEqual(t, slices.Max(counts)-slices.Min(counts), 1, "leaders: %v", startReport.Leaders)
 	for _, diagnosis := range livetest.Diagnoses(t, c) {
-		assert.EqualValues(t, "not-replicated", diagnosis.Name, "the only warning must be about the classic queues")
+		assert.EqualValues(t, "queue-not-replicated", diagnosis.Name, "the only warning must be about the classic queues")
 	}
 	requireClassicMessages(t, c, c.Nodes()...)
 
 	t.Log("the silences have ended, and the Alertmanagers deduplicate notifications without TLS too")
 	require.NoError(t, c.Stop(t.Context(), c.LoadBalancers()[0].Container, time.Minute))
-	s.webhook.await(t, "LoadBalancerDown haproxy-h1")
+	s.webhook.await(t, "RabbitMQLoadBalancerDown haproxy-h1")
 	require.NoError(t, wait.Sleep(t.Context(), 30*time.Second))
-	assert.Equal(t, []string{"LoadBalancerDown haproxy-h1"}, s.webhook.notifications())
+	assert.Equal(t, []string{"RabbitMQLoadBalancerDown haproxy-h1"}, s.webhook.notifications())
 }
 
 // awaitSilenced waits until the alerts are firing, and are suppressed by the Alertmanager silence that

@@ -68,12 +68,12 @@ func TestTimersAndAlerts(t *testing.T) {
 	// after the next scrape, so wait until Prometheus has scraped the new certificates.
 	renewed, err := c.CertificateOf(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
-	oldCertificates := fmt.Sprintf("warren_certificate_ends_seconds < %d", renewed[0].NotAfter.Unix())
+	oldCertificates := fmt.Sprintf("warren_certificate_expiration_timestamp_seconds < %d", renewed[0].NotAfter.Unix())
 	eventually(t, "the metrics of the renewed certificates", func() bool {
 		samples, err := client.Query(t.Context(), oldCertificates)
 		return err == nil && len(samples) == 0
 	})
-	const certificateAlerts = `ALERTS{alertname=~"Certificate.*"}`
+	const certificateAlerts = `ALERTS{alertname=~"RabbitMQCertificate.*"}`
 	eventually(t, "no certificate alerts", func() bool {
 		alerts, err := client.Query(t.Context(), certificateAlerts)
 		return err == nil && len(alerts) == 0
@@ -127,7 +127,7 @@ func TestTimersAndAlerts(t *testing.T) {
 	// Only the queue "slow" may cause alerts: the built-in backlog alert, and the custom alert "Own". The
 	// webhook records each alert as its name, a space, and then its node label and queue label without a
 	// separator.
-	assert.ElementsMatch(t, []string{"QueueBacklog slow", "Own " + customAlertNode(t, c) + "slow"},
+	assert.ElementsMatch(t, []string{"RabbitMQQueueBacklog slow", "Own " + customAlertNode(t, c) + "slow"},
 		hook.notifications())
 	warnings, err := client.Query(t.Context(),
 		fmt.Sprintf("max_over_time(%s[%ds])", certificateAlerts, int(time.Since(quietSince).Seconds())))
@@ -147,9 +147,9 @@ func TestTimersAndAlerts(t *testing.T) {
 
 	t.Log("a timer that stops running leads to alerts, and a renewal repairs expired certificates")
 	runWarren(t, s, "renew", "--alert-after", "1s")
-	hook.await(t, "TaskOverdue renew")
+	hook.await(t, "RabbitMQTaskOverdue renew")
 	eventually(t, "a certificate expiry warning", func() bool {
-		return slices.Contains(hook.notifications(), "CertificateEnds")
+		return slices.Contains(hook.notifications(), "RabbitMQCertificateExpiringSoon")
 	})
 	eventually(t, "the expiry", func() bool {
 		_, err := c.CertificateOf(t.Context(), c.Nodes()[0])

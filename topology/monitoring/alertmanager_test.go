@@ -65,9 +65,9 @@ func TestParseErrorsDoNotQuoteReceivers(t *testing.T) {
 
 func TestAlertsInhibitWhatTheyExplain(t *testing.T) {
 	assert.Subset(t, inhibitions(), []inhibitRule{
-		{Source: []string{`alertname=~"MemoryAlarm|DiskAlarm"`}, Target: []string{`alertname="NothingConfirmed"`}},
+		{Source: []string{`alertname=~"RabbitMQMemoryAlarm|RabbitMQDiskAlarm"`}, Target: []string{`alertname="RabbitMQNoPublisherConfirms"`}},
 		{
-			Source: []string{`alertname="NodesSeparated"`}, Target: []string{`alertname="ServerDown"`},
+			Source: []string{`alertname="RabbitMQNetworkPartition"`}, Target: []string{`alertname="RabbitMQBackendServerDown"`},
 			Equal: []string{"node"},
 		},
 	})

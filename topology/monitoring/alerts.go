@@ -19,7 +19,7 @@ const nodesUp = `count(up{job="` + jobNodes + `"} == 1)`
 func nodeRules(s Stack) []Rule {
 	return []Rule{
 		{
-			Name:        "NodeDown",
+			Name:        "RabbitMQNodeDown",
 			When:        "a node is not responding",
 			Expr:        `up{job="rabbitmq"} == 0`,
 			For:         restartGracePeriod,
@@ -29,7 +29,7 @@ func nodeRules(s Stack) []Rule {
 			Fix:         []string{s.doctorCommand(), logsCommand, "warren start {{ $labels.node }} --stack " + s.Name},
 		},
 		{
-			Name:     "NoMajority",
+			Name:     "RabbitMQNoMajority",
 			When:     "fewer than a majority of the nodes are responding",
 			Expr:     fmt.Sprintf(`(%s or vector(0)) < %d`, nodesUp, s.quorum()),
 			For:      afterThreeScrapes,
@@ -41,14 +41,14 @@ func nodeRules(s Stack) []Rule {
 				"when the nodes return.",
 			Fix: []string{s.doctorCommand()},
 			Inhibits: []string{
-				"NodeDown", "NothingConfirmed", "NoServers", "QueueWithoutLeader", "QueueDown", "VirtualAddressDown",
+				"RabbitMQNodeDown", "RabbitMQNoPublisherConfirms", "RabbitMQNoBackendServers", "RabbitMQQueueWithoutLeader", "RabbitMQQueueDown", "RabbitMQVirtualAddressDown",
 			},
 		},
 		{
 			// Compare the number of a node's connections to its peers (state 3 means "up") with the number of other
 			// running nodes, so that a stopped peer does not count as a partition. The term that is multiplied by 0
 			// supplies a count of zero for a running node that has no connections.
-			Name: "NodesSeparated",
+			Name: "RabbitMQNetworkPartition",
 			When: "a node is not connected to all running peers",
 			Expr: `(count by (node, container) (erlang_vm_dist_node_state{job="rabbitmq",peer=~"rabbit@.*"} == 3)` +
 				` or sum by (node, container) (up{job="rabbitmq"} == 1) * 0)` +
@@ -56,10 +56,10 @@ func nodeRules(s Stack) []Rule {
 			For:         afterThreeScrapes,
 			Severity:    Critical,
 			Summary:     "Node {{ $labels.node }} is connected to only {{ $value }} of its running peers.",
-			Description: RunbookNodesSeparated,
+			Description: RunbookNetworkPartition,
 			Fix: []string{s.doctorCommand(), "docker exec {{ $labels.container }} rabbitmqctl cluster_status",
 				"docker network inspect " + s.Network},
-			Inhibits:   []string{"ServerDown"},
+			Inhibits:   []string{"RabbitMQBackendServerDown"},
 			InhibitsOn: []string{"node"},
 		},
 	}
@@ -68,7 +68,7 @@ func nodeRules(s Stack) []Rule {
 func resourceRules(s Stack) []Rule {
 	return []Rule{
 		{
-			Name:        "MemoryAlarm",
+			Name:        "RabbitMQMemoryAlarm",
 			When:        "a node has reached its memory high watermark",
 			Expr:        `rabbitmq_alarms_memory_used_watermark{job="rabbitmq"} == 1`,
 			For:         immediately,
@@ -77,11 +77,11 @@ func resourceRules(s Stack) []Rule {
 			Description: RunbookMemoryAlarm,
 			Fix: []string{s.doctorCommand(),
 				"docker exec {{ $labels.container }} rabbitmq-diagnostics memory_breakdown --unit mb"},
-			Inhibits: []string{"NothingConfirmed"},
+			Inhibits: []string{"RabbitMQNoPublisherConfirms"},
 		},
 		{
 			// A node whose disk is completely full omits the alarm from its metrics (observed on 4.3).
-			Name: "DiskAlarm",
+			Name: "RabbitMQDiskAlarm",
 			When: "a node's free disk space is below its limit",
 			Expr: `rabbitmq_alarms_free_disk_space_watermark{job="rabbitmq"} == 1 or ` +
 				`rabbitmq_disk_space_available_bytes{job="rabbitmq"} < ` +
@@ -91,13 +91,13 @@ func resourceRules(s Stack) []Rule {
 			Summary:     "Node {{ $labels.node }} has reached its free disk space limit.",
 			Description: RunbookDiskAlarm,
 			Fix:         []string{s.doctorCommand(), freeDiskCommand},
-			Inhibits:    []string{"NothingConfirmed"},
+			Inhibits:    []string{"RabbitMQNoPublisherConfirms"},
 		},
 		{
 			// Require half an hour of samples (360 scrapes), so that the first minutes after a start do not produce
 			// a prediction. Also require that the trend holds over the last ten minutes, because writing a single
 			// large file, such as a container image, looks like a steep trend for a whole hour.
-			Name: "DiskFillsUp",
+			Name: "RabbitMQDiskSpaceFillingUp",
 			When: "a disk will reach its limit within 24 hours if the last hour's trend continues",
 			Expr: diskFullWithinADay("1h") + ` and ` + diskFullWithinADay("10m") +
 				` and count_over_time(rabbitmq_disk_space_available_bytes{job="rabbitmq"}[1h]) > 360`,
@@ -146,46 +146,46 @@ func electionsPerGroup(window string) string {
 }
 
 // quorumLeadersPerNode is the number of quorum queues that each node leads.
-const quorumLeadersPerNode = `max by (node) (warren_quorum_queues_led{job="warren"})`
+const quorumLeadersPerNode = `max by (node) (warren_quorum_queue_leaders{job="warren"})`
 
 func queueRules(s Stack) []Rule {
 	return []Rule{
 		{
 			// Check for unconfirmed messages too, because publishers stop publishing while they wait for confirms or
 			// are held back by flow control.
-			Name:     "NothingConfirmed",
+			Name:     "RabbitMQNoPublisherConfirms",
 			When:     "messages are being published, but none are being confirmed",
 			Expr:     `(` + confirmRequestRate + ` > 0 or ` + unconfirmedMessages + ` > 0) and ` + confirmRate + ` == 0`,
 			For:      afterThreeScrapes,
 			Severity: Critical,
 			Summary:  "Messages are being published, but none are being confirmed.",
-			Description: RunbookNothingConfirmed + " If all publishers use transactions (tx.select), " +
+			Description: RunbookNoPublisherConfirms + " If all publishers use transactions (tx.select), " +
 				"this is a false alarm, because RabbitMQ does not count confirms for transactions.",
 			Fix: []string{s.doctorCommand(), "warren status --queues --stack " + s.Name},
 		},
 		{
-			Name:        "QueueWithoutLeader",
+			Name:        "RabbitMQQueueWithoutLeader",
 			When:        "a majority of a queue's replicas is unavailable",
 			Expr:        `min(warren_queues_without_leader{job="warren"}) > 0`,
 			For:         twoAgentPolls,
 			Severity:    Critical,
 			Summary:     "{{ $value }} queues have no leader.",
-			Description: RunbookQueueNoLeader,
+			Description: RunbookQueueWithoutLeader,
 			Fix:         []string{s.doctorCommand()},
 		},
 		{
 			// The loss of a node normally causes one or two elections per Raft group.
-			Name:        "ElectionsRepeat",
+			Name:        "RabbitMQFrequentLeaderElections",
 			When:        "there were more than five leader elections per queue, on average, in the last minute",
 			Expr:        electionsPerGroup("1m") + ` > 5`,
 			For:         twoAgentPolls,
 			Severity:    Critical,
 			Summary:     "Queues have averaged {{ $value | humanize }} leader elections in the last minute.",
-			Description: RunbookElectionsRepeat,
+			Description: RunbookFrequentLeaderElections,
 			Fix:         []string{s.doctorCommand()},
 		},
 		{
-			Name:        "QueueDown",
+			Name:        "RabbitMQQueueDown",
 			When:        "a classic queue is not running",
 			Expr:        `min(warren_queues_down{job="warren"}) > 0`,
 			For:         restartGracePeriod,
@@ -195,20 +195,20 @@ func queueRules(s Stack) []Rule {
 			Fix:         []string{s.doctorCommand()},
 		},
 		{
-			Name:        "TooFewReplicas",
+			Name:        "RabbitMQQueueUnderReplicated",
 			When:        "a queue has fewer replicas than it was declared with",
-			Expr:        `max(warren_queues_lacking_replicas{job="warren"}) > 0`,
+			Expr:        `max(warren_queues_under_replicated{job="warren"}) > 0`,
 			For:         restartGracePeriod,
 			Severity:    Warning,
 			Summary:     "{{ $value }} queues have fewer replicas than they were declared with.",
-			Description: RunbookTooFewReplicas,
+			Description: RunbookQueueUnderReplicated,
 			Fix:         []string{s.doctorCommand()},
 		},
 		{
-			// This alert requires all nodes to be up, because NodeDown covers the replicas on a stopped node. It
+			// This alert requires all nodes to be up, because RabbitMQNodeDown covers the replicas on a stopped node. It
 			// also checks the nodes' own count of stopped replicas, because RabbitMQ lists a stopped replica as
 			// online while its node is running.
-			Name: "ReplicasOffline",
+			Name: "RabbitMQReplicaOffline",
 			When: "all nodes are running, but some queue replicas are offline",
 			Expr: fmt.Sprintf(`(max(warren_queues_with_offline_replicas{job="warren"}) > 0`+
 				` or max(warren_raft_stopped_replicas{job="rabbitmq"}) > 0) and on () %s == %d`,
@@ -223,10 +223,10 @@ func queueRules(s Stack) []Rule {
 			// The alert starts only if there was a consumer in the last 30 minutes. The reference to its own entry
 			// in ALERTS then keeps it active beyond those 30 minutes, until a consumer returns or no messages are
 			// waiting.
-			Name: "ConsumersGone",
+			Name: "RabbitMQNoConsumers",
 			When: "messages are waiting, and all consumers have disconnected",
 			Expr: consumerCount + ` == 0 and ` + readyBytes + ` > 0 and (max_over_time((` + consumerCount + `)[30m:1m]) > 0` +
-				` or count(ALERTS{alertname="ConsumersGone",` + LabelStack + `="` + s.Name + `"}))`,
+				` or count(ALERTS{alertname="RabbitMQNoConsumers",` + LabelStack + `="` + s.Name + `"}))`,
 			For:         whenSustained,
 			Severity:    Warning,
 			Summary:     "Messages are waiting, and no queue has a consumer any more.",
@@ -234,7 +234,7 @@ func queueRules(s Stack) []Rule {
 			Fix:         []string{"warren status --queues --stack " + s.Name},
 		},
 		{
-			Name: "UnacknowledgedGrows",
+			Name: "RabbitMQUnackedMessagesGrowing",
 			When: "over 1,000 messages are unacknowledged, and the number has grown by over 500 in 10 min",
 			Expr: unacknowledgedMessages + ` > 1000 and ` + unacknowledgedMessages +
 				` - sum(rabbitmq_queue_messages_unacked{job="rabbitmq"} offset 10m) > 500`,
@@ -248,7 +248,7 @@ func queueRules(s Stack) []Rule {
 		},
 		{
 			// Expired messages are ignored, because delay queues rely on expiry.
-			Name:     "DeadLetters",
+			Name:     "RabbitMQMessagesDeadLettered",
 			When:     "messages were dead-lettered or dropped in the last 5 min, for a reason other than expiry",
 			Expr:     deadLettered("rejected", "maxlen", "delivery_limit") + ` > 0`,
 			For:      immediately,
@@ -260,13 +260,13 @@ func queueRules(s Stack) []Rule {
 		},
 		{
 			// Only quorum queue leaders can be moved. An exclusive queue, for example, stays on its client's node.
-			Name:        "LeadersNotSpread",
+			Name:        "RabbitMQLeadersUnbalanced",
 			When:        "a node leads more quorum queues than twice the average per node, plus five",
 			Expr:        quorumLeadersPerNode + ` > 5 + 2 * scalar(avg(` + quorumLeadersPerNode + `))`,
 			For:         whenSustained,
 			Severity:    Warning,
 			Summary:     "Node {{ $labels.node }} leads {{ $value }} quorum queues, more than twice its share.",
-			Description: RunbookLeadersNotSpread,
+			Description: RunbookLeadersUnbalanced,
 			Fix:         []string{"warren start --all --stack " + s.Name},
 		},
 	}
@@ -289,7 +289,7 @@ func deadLettered(reasons ...string) string {
 func balancerRules(s Stack) []Rule {
 	return []Rule{
 		{
-			Name:        "LoadBalancerDown",
+			Name:        "RabbitMQLoadBalancerDown",
 			When:        "a load balancer is not responding",
 			Expr:        `up{job="haproxy"} == 0`,
 			For:         afterThreeScrapes,
@@ -299,9 +299,9 @@ func balancerRules(s Stack) []Rule {
 			Fix:         []string{s.doctorCommand(), logsCommand, "docker start {{ $labels.container }}"},
 		},
 		{
-			Name:     "VirtualAddressDown",
+			Name:     "RabbitMQVirtualAddressDown",
 			When:     "no load balancer is responding at the virtual address",
-			Expr:     `max(warren_virtual_address_answers{job="warren"}) == 0`,
+			Expr:     `max(warren_virtual_address_up{job="warren"}) == 0`,
 			For:      twoAgentPolls,
 			Severity: Critical,
 			Summary:  "No load balancer is responding at the virtual address.",
@@ -311,7 +311,7 @@ func balancerRules(s Stack) []Rule {
 				topology.RoleLabel(topology.RoleVirtualAddress) + "  # on each host with a load balancer"},
 		},
 		{
-			Name:     "NoServers",
+			Name:     "RabbitMQNoBackendServers",
 			When:     "a load balancer has no node to send clients to",
 			Expr:     `haproxy_backend_active_servers{job="haproxy",proxy="amqp"} == 0`,
 			For:      afterThreeScrapes,
@@ -322,7 +322,7 @@ func balancerRules(s Stack) []Rule {
 			Fix: []string{s.doctorCommand(), logsCommand},
 		},
 		{
-			Name: "ServerDown",
+			Name: "RabbitMQBackendServerDown",
 			When: "a node is running, but a load balancer is not using it",
 			// Each server in haproxy.cfg is named after its node, so copy the server label to a node label. Ignore
 			// the fallback servers, whose names end in topology.MinoritySuffix.
@@ -333,7 +333,7 @@ func balancerRules(s Stack) []Rule {
 			Severity: Warning,
 			Summary: "Load balancer {{ $labels.balancer }} is not sending clients to the running node {{ " +
 				"$labels.node }}.",
-			Description: RunbookServerDown,
+			Description: RunbookBackendServerDown,
 			Fix:         []string{s.doctorCommand(), logsCommand},
 		},
 	}
@@ -353,7 +353,7 @@ const agentClock = `warren_agent_time_seconds{job="warren"}`
 func agentRules(s Stack) []Rule {
 	return []Rule{
 		{
-			Name:     "ClockSkew",
+			Name:     "RabbitMQClockSkew",
 			When:     "the clocks of a host and of Prometheus differ by more than 5 s",
 			Expr:     `abs(` + agentClock + ` - timestamp(` + agentClock + `)) > 5`,
 			For:      restartGracePeriod,
@@ -365,9 +365,9 @@ func agentRules(s Stack) []Rule {
 			Fix: []string{"timedatectl  # on the host of {{ $labels.container }}, and on the Prometheus host"},
 		},
 		{
-			Name:     "TaskOverdue",
+			Name:     "RabbitMQTaskOverdue",
 			When:     "a [routine task](day-two.md#run-routine-work-on-a-timer) has failed or has not run",
-			Expr:     `time() - max by (task) (warren_task_due_seconds{job="warren"}) > 0`,
+			Expr:     `time() - max by (task) (warren_task_due_timestamp_seconds{job="warren"}) > 0`,
 			For:      restartGracePeriod,
 			Severity: Warning,
 			Summary:  "The task {{ $labels.task }} is overdue by {{ $value | humanizeDuration }}.",
@@ -396,9 +396,9 @@ func repairRules(s Stack) []Rule {
 	repairLogCommand := "warren logs --node {{ $labels.agent }} --since 70m --stack " + s.Name
 	return []Rule{
 		{
-			// The other kinds of problems fire NodeDown, ServerDown or ReplicasOffline if they persist. A virtual
+			// The other kinds of problems fire RabbitMQNodeDown, RabbitMQBackendServerDown or RabbitMQReplicaOffline if they persist. A virtual
 			// host that has stopped on all nodes fires none of these, because the load balancers keep the nodes.
-			Name:     "VirtualHostDown",
+			Name:     "RabbitMQVHostStopped",
 			When:     "a virtual host has stopped on a running node",
 			Expr:     `warren_agent_problems{job="warren",kind="vhost-stopped"} > 0`,
 			For:      restartGracePeriod,
@@ -412,7 +412,7 @@ func repairRules(s Stack) []Rule {
 		{
 			// The rule counts periods instead of repairs, because a single incident can need several attempts for
 			// each of a thousand replicas. Such an incident can extend into a second period.
-			Name: "RepairsRepeated",
+			Name: "RabbitMQFrequentRepairs",
 			When: "a node has needed the same kind of [repair](repairs.md) in at least three five-minute periods " +
 				"of the last hour",
 			Expr:     periodsWithRepairs + ` > 2`,
@@ -426,7 +426,7 @@ func repairRules(s Stack) []Rule {
 		},
 		{
 			// The delay gives the last attempt time to take effect.
-			Name:     "RepairBudgetExhausted",
+			Name:     "RabbitMQRepairBudgetExhausted",
 			When:     "a problem remains after all the [repair attempts](repairs.md) that are allowed in an hour",
 			Expr:     `warren_agent_repairs_exhausted{job="warren"} > 0`,
 			For:      afterThreeScrapes,
@@ -436,35 +436,35 @@ func repairRules(s Stack) []Rule {
 				"It has not deleted anything. If a replica cannot start, for example because a file is corrupted, " +
 				"`warren up` rebuilds it, provided that a majority of the queue's replicas is healthy.",
 			Fix:        []string{s.doctorCommand(), repairLogCommand},
-			Inhibits:   []string{"RepairsRepeated"},
+			Inhibits:   []string{"RabbitMQFrequentRepairs"},
 			InhibitsOn: []string{"agent", "kind"},
 		},
 	}
 }
 
 // certificateSecondsLeft is the number of seconds until a certificate expires.
-const certificateSecondsLeft = `min by (host) (warren_certificate_ends_seconds{job="warren"}) - time()`
+const certificateSecondsLeft = `min by (host) (warren_certificate_expiration_timestamp_seconds{job="warren"}) - time()`
 
 func certificateRules(s Stack) []Rule {
 	return []Rule{
 		{
-			Name:        "CertificateEnded",
+			Name:        "RabbitMQCertificateExpired",
 			When:        "a certificate has expired",
 			Expr:        certificateSecondsLeft + ` < 0`,
 			For:         afterThreeScrapes,
 			Severity:    Critical,
 			Summary:     "The certificate of {{ $labels.host }} has expired.",
-			Description: RunbookCertificateFails,
+			Description: RunbookCertificateInvalid,
 			Fix:         []string{s.doctorCommand(), "warren renew --stack " + s.Name},
 		},
 		{
-			Name:        "CertificateEnds",
+			Name:        "RabbitMQCertificateExpiringSoon",
 			When:        "a certificate has less than 30 days and less than a fifth of its lifetime left",
-			Expr:        certificateSecondsLeft + ` > 0 and min by (host) (warren_certificate_warning_seconds{job="warren"}) < time()`,
+			Expr:        certificateSecondsLeft + ` > 0 and min by (host) (warren_certificate_warning_timestamp_seconds{job="warren"}) < time()`,
 			For:         afterThreeScrapes,
 			Severity:    Warning,
 			Summary:     "The certificate of {{ $labels.host }} expires in {{ $value | humanizeDuration }}.",
-			Description: RunbookCertificateFails,
+			Description: RunbookCertificateInvalid,
 			Fix:         []string{s.doctorCommand(), "warren renew --stack " + s.Name},
 		},
 	}
@@ -475,7 +475,7 @@ func selfMonitoringRules(s Stack) []Rule {
 	const start = "docker start {{ $labels.container }}"
 	return []Rule{
 		{
-			Name:     "RulesFail",
+			Name:     "PrometheusRuleFailures",
 			When:     "Prometheus cannot evaluate some of the alerts",
 			Expr:     `sum by (container) (increase(prometheus_rule_evaluation_failures_total{job="prometheus"}[2m])) > 0`,
 			For:      afterThreeScrapes,
@@ -508,7 +508,7 @@ func selfMonitoringRules(s Stack) []Rule {
 		{
 			// A notification counts as failed when the receiver rejects it, or after Alertmanager has retried it for
 			// a minute. Alertmanager tries again a minute later.
-			Name: "NotificationsFail",
+			Name: "AlertmanagerFailedToSendAlerts",
 			When: "a notification failed in the last 10 min",
 			Expr: `sum by (container, integration) (increase(` +
 				`alertmanager_notifications_failed_total{job="alertmanager"}[10m])) > 0`,

@@ -103,7 +103,7 @@ func overviewPanels() []Panel {
 			Queries: []Query{{`rabbitmq_connections{job="rabbitmq"}`, "{{node}}"}},
 		},
 		{
-			Title: "Elections", Unit: Count,
+			Title: "Leader elections", Unit: Count,
 			Help:    "A node failure causes one short spike. Queues cannot confirm messages while elections continue.",
 			Queries: []Query{{electionsPerGroup("30s"), "per queue"}},
 		},
@@ -120,7 +120,7 @@ func nodePanels() []Panel {
 			},
 		},
 		{
-			Title: "Disk free", Help: "At the limit, publishers are blocked in the whole cluster.", Unit: Bytes,
+			Title: "Free disk space", Help: "At the limit, publishers are blocked in the whole cluster.", Unit: Bytes,
 			Queries: []Query{
 				{`rabbitmq_disk_space_available_bytes{job="rabbitmq"}`, "{{node}}"},
 				{`max(rabbitmq_disk_space_available_limit_bytes{job="rabbitmq"})`, "limit"},
@@ -133,7 +133,7 @@ func nodePanels() []Panel {
 				` or erlang_vm_statistics_run_queues_length_total{job="rabbitmq"}`, "{{node}}"}},
 		},
 		{
-			Title: "Links to peers", Help: "Every node should be connected to all other nodes. A lower number " +
+			Title: "Distribution links", Help: "Every node should be connected to all other nodes. A lower number " +
 				"indicates a partition.", Unit: Count,
 			Queries: []Query{{
 				// The value 3 means that the connection to the peer is up.
@@ -141,7 +141,7 @@ func nodePanels() []Panel {
 			}},
 		},
 		{
-			Title: "Traffic between nodes",
+			Title: "Inter-node traffic",
 			Help:  "Replication traffic, and messages that are forwarded to queue leaders.", Unit: ByteRate,
 			Queries: []Query{{
 				`sum by (node) (rate(erlang_vm_dist_send_bytes{job="rabbitmq"}[30s]))`, "{{node}}",
@@ -185,7 +185,7 @@ func queuePanels() []Panel {
 			},
 		},
 		{
-			Title: "Redelivered", Help: "Messages are redelivered when consumers fail or their connections close.",
+			Title: "Redelivered messages", Help: "Messages are redelivered when consumers fail or their connections close.",
 			Unit:    PerSecond,
 			Queries: []Query{{totalRate("rabbitmq_global_messages_redelivered_total"), "redelivered"}},
 		},
@@ -206,7 +206,7 @@ func balancerPanels() []Panel {
 				`{job="haproxy",proxy=~"amqps?",server!~".*-minority"})`, "{{server}}"}},
 		},
 		{
-			Title: "Servers in use", Help: "If no server is in use, publishers receive no confirms.", Unit: Count,
+			Title: "Active backend servers", Help: "If no server is in use, publishers receive no confirms.", Unit: Count,
 			Queries: []Query{{`haproxy_backend_active_servers{job="haproxy",proxy="amqp"}`, "{{balancer}}"}},
 		},
 		{
@@ -244,7 +244,7 @@ func clientPanels() []Panel {
 			},
 		},
 		{
-			Title: "Connections opened and closed",
+			Title: "Connection churn",
 			Help:  "A constantly high rate means that clients keep reconnecting.",
 			Unit:  PerSecond,
 			Queries: []Query{
@@ -253,7 +253,7 @@ func clientPanels() []Panel {
 			},
 		},
 		{
-			Title: "Unroutable", Help: "Messages that were not routed to any queue.", Unit: PerSecond,
+			Title: "Unroutable messages", Help: "Messages that were not routed to any queue.", Unit: PerSecond,
 			Queries: []Query{
 				{totalRate("rabbitmq_global_messages_unroutable_returned_total"), "returned"},
 				{totalRate("rabbitmq_global_messages_unroutable_dropped_total"), "dropped"},
@@ -276,14 +276,14 @@ func applicationPanels(s Stack) []Panel {
 	}
 	quantile := func(fraction string) string {
 		return `histogram_quantile(` + fraction + `, sum by (le) (rate(` +
-			`warren_producer_confirm_seconds_bucket{job="applications"}[30s])))`
+			`warren_producer_confirm_duration_seconds_bucket{job="applications"}[30s])))`
 	}
 	ratePerInstance := func(counter string) string {
 		return `sum by (instance) (rate(` + counter + `{job="applications"}[30s]))`
 	}
 	return []Panel{
 		{
-			Title: "Time to confirm", Help: "The time from publishing a message to its confirm, including retries. " +
+			Title: "Confirm latency", Help: "The time from publishing a message to its confirm, including retries. " +
 				"A spike indicates an outage.",
 			Unit:    Seconds,
 			Queries: []Query{{quantile("0.5"), "median"}, {quantile("0.99"), "99th percentile"}},

@@ -52,20 +52,20 @@ func notStreamFilter(queues ...string) string {
 func monitoredQueueRules(s Stack) []Rule {
 	var rules []Rule
 	if len(s.Queues) > 0 {
-		rules = append(rules, nobodyConsumesRule(s))
+		rules = append(rules, queueWithoutConsumersRule(s))
 	}
 	for _, backlog := range s.Backlogs {
 		rules = append(rules, backlogRule(s, backlog))
 	}
 	if len(rules) > 0 {
-		rules = append(rules, queuesNotReadRule(s))
+		rules = append(rules, queueMetricsMissingRule(s))
 	}
 	return rules
 }
 
-func nobodyConsumesRule(s Stack) Rule {
+func queueWithoutConsumersRule(s Stack) Rule {
 	return Rule{
-		Name: "NobodyConsumes",
+		Name: "RabbitMQQueueWithoutConsumers",
 		When: "messages are waiting in a [monitored queue](#monitor-individual-queues) that has no consumers",
 		Expr: queueMetric("consumers", s.Queues...) + ` == 0 and ` + queueMetric("messages_ready", s.Queues...) +
 			` > 0 and ` + notStreamFilter(s.Queues...),
@@ -73,7 +73,7 @@ func nobodyConsumesRule(s Stack) Rule {
 		Severity: Warning,
 		Summary: "Messages are waiting in queue {{ $labels.queue }} in virtual host {{ $labels.vhost }}, " +
 			"which has no consumers.",
-		Description: RunbookNobodyConsumes,
+		Description: RunbookQueueWithoutConsumers,
 		Fix:         []string{"warren status --queues --stack " + s.Name},
 	}
 }
@@ -82,7 +82,7 @@ func nobodyConsumesRule(s Stack) Rule {
 // consumer without a prefetch limit holds the whole backlog.
 func backlogRule(s Stack, b topology.Backlog) Rule {
 	return Rule{
-		Name: "QueueBacklog",
+		Name: "RabbitMQQueueBacklog",
 		When: "a queue contains more messages than [your limit](#backlog-alerts). The delay is the " +
 			"`for` value of that limit, so it can differ from the one shown here",
 		Expr:     fmt.Sprintf(`%s > %d and %s`, queueMetric("messages", b.Queues), b.Messages, notStreamFilter(b.Queues)),
@@ -98,9 +98,9 @@ func backlogRule(s Stack, b topology.Backlog) Rule {
 	}
 }
 
-func queuesNotReadRule(s Stack) Rule {
+func queueMetricsMissingRule(s Stack) Rule {
 	return Rule{
-		Name:     "QueuesNotRead",
+		Name:     "RabbitMQQueueMetricsMissing",
 		When:     "a node is running, but is not reporting the metrics of the monitored queues",
 		Expr:     `up{job="` + jobQueues + `"} == 0 and on (node) up{job="rabbitmq"} == 1`,
 		For:      restartGracePeriod, // longer than the restart of a node

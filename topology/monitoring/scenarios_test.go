@@ -51,13 +51,13 @@ func agentSeries(metric, agent, labels string) string {
 
 // certificateExpiry returns the series for the time at which a host's certificate expires.
 func certificateExpiry(host string) string {
-	return agentSeries("warren_certificate_ends_seconds", "rabbit1", fmt.Sprintf(`,host="%s"`, host))
+	return agentSeries("warren_certificate_expiration_timestamp_seconds", "rabbit1", fmt.Sprintf(`,host="%s"`, host))
 }
 
 // certificateWarning returns the series for the time from which a host's certificate counts as expiring
 // soon.
 func certificateWarning(host string) string {
-	return agentSeries("warren_certificate_warning_seconds", "rabbit1", fmt.Sprintf(`,host="%s"`, host))
+	return agentSeries("warren_certificate_warning_timestamp_seconds", "rabbit1", fmt.Sprintf(`,host="%s"`, host))
 }
 
 // backupSeries returns a series about the backup task.
@@ -84,7 +84,7 @@ func queueScrapeUp(node string) string {
 
 // queuesLedBy returns the series for the number of quorum queues that a node leads.
 func queuesLedBy(node string) string {
-	return agentSeries("warren_quorum_queues_led", "rabbit1", fmt.Sprintf(`,node="%s"`, node))
+	return agentSeries("warren_quorum_queue_leaders", "rabbit1", fmt.Sprintf(`,node="%s"`, node))
 }
 
 // linkState returns the series for the state of a node's connection to a peer. The value 3 means that the
@@ -111,7 +111,7 @@ const (
 )
 
 // virtualAddressUp is the series that shows whether a load balancer responds at the virtual address.
-var virtualAddressUp = agentSeries("warren_virtual_address_answers", "rabbit1", "")
+var virtualAddressUp = agentSeries("warren_virtual_address_up", "rabbit1", "")
 
 // always extends a value to an hour and twenty minutes of samples, which is longer than any scenario. The
 // value is either a constant such as "3", or a start and an increment per scrape such as "0+5".
@@ -129,7 +129,7 @@ func healthySeries() map[string]string {
 	series := map[string]string{balancerUp: always("1"), activeServers: always("3"), ruleFailures: always("0"),
 		prometheusUp: always("1"), alertmanagerUp: always("1"), failedNotifications: always("0")}
 	series[agentSeries("warren_agent_time_seconds", "rabbit1", "")] = always("0+5")
-	for _, state := range []string{"without_leader", "down", "lacking_replicas", "with_offline_replicas"} {
+	for _, state := range []string{"without_leader", "down", "under_replicated", "with_offline_replicas"} {
 		series[agentSeries("warren_queues_"+state, "rabbit1", "")] = always("0")
 	}
 	for _, metric := range []string{"repairs_total", "repairs_exhausted", "problems"} {
@@ -214,30 +214,30 @@ var scenarios = []scenario{
 	},
 	{
 		name: "a node restarts",
-		// The node returns 15 seconds before the two minutes after which NodeDown would fire.
+		// The node returns 15 seconds before the two minutes after which RabbitMQNodeDown would fire.
 		changes:    nodesDown(samplesIn2Min-3, "rabbit2"),
 		firing:     map[time.Duration][]string{2 * time.Minute: nil, 3 * time.Minute: nil, 5 * time.Minute: nil},
-		nearMisses: []string{"NodeDown", "ServerDown", "NodesSeparated"},
+		nearMisses: []string{"RabbitMQNodeDown", "RabbitMQBackendServerDown", "RabbitMQNetworkPartition"},
 	},
 	{
 		name:       "a node stops",
 		changes:    nodesDown(samplesIn1Hour, "rabbit2"),
-		firing:     map[time.Duration][]string{2 * time.Minute: nil, 3*time.Minute + 15*time.Second: {"NodeDown"}},
-		nearMisses: []string{"QueuesNotRead"},
+		firing:     map[time.Duration][]string{2 * time.Minute: nil, 3*time.Minute + 15*time.Second: {"RabbitMQNodeDown"}},
+		nearMisses: []string{"RabbitMQQueueMetricsMissing"},
 	},
 	{
 		name:    "two nodes stop",
 		changes: nodesDown(samplesIn1Hour, "rabbit1", "rabbit3"),
 		firing: map[time.Duration][]string{
-			time.Minute + 10*time.Second: nil, time.Minute + 30*time.Second: {"NoMajority"},
-			4 * time.Minute: {"NoMajority", "NodeDown"},
+			time.Minute + 10*time.Second: nil, time.Minute + 30*time.Second: {"RabbitMQNoMajority"},
+			4 * time.Minute: {"RabbitMQNoMajority", "RabbitMQNodeDown"},
 		},
 	},
 	{
 		name:    "all nodes stop, and the load balancer has no servers",
 		changes: nodesDown(samplesIn1Hour, nodeNames...),
 		firing: map[time.Duration][]string{
-			time.Minute + 10*time.Second: nil, time.Minute + 30*time.Second: {"NoMajority", "NoServers"},
+			time.Minute + 10*time.Second: nil, time.Minute + 30*time.Second: {"RabbitMQNoMajority", "RabbitMQNoBackendServers"},
 		},
 	},
 	{
@@ -250,8 +250,8 @@ var scenarios = []scenario{
 			balancerSeesNodeUp("rabbit1"):   stepAfterOneMinute("1", "0"), activeServers: stepAfterOneMinute("3", "2"),
 		},
 		firing: map[time.Duration][]string{
-			time.Minute + 10*time.Second: nil, time.Minute + 30*time.Second: {"NodesSeparated"},
-			3*time.Minute + 10*time.Second: {"NodesSeparated", "ServerDown"},
+			time.Minute + 10*time.Second: nil, time.Minute + 30*time.Second: {"RabbitMQNetworkPartition"},
+			3*time.Minute + 10*time.Second: {"RabbitMQNetworkPartition", "RabbitMQBackendServerDown"},
 		},
 	},
 	{
@@ -262,14 +262,14 @@ var scenarios = []scenario{
 		},
 		firing: map[time.Duration][]string{time.Minute + 10*time.Second: nil, time.Minute +
 			25*time.Second: nil},
-		nearMisses: []string{"NodesSeparated"},
+		nearMisses: []string{"RabbitMQNetworkPartition"},
 	},
 	{
 		name: "a node runs out of memory",
 		changes: map[string]string{nodeSeries("rabbitmq_alarms_memory_used_watermark", "rabbit3",
 			""): stepAfterOneMinute("0", "1")},
 		firing: map[time.Duration][]string{
-			time.Minute - 5*time.Second: nil, time.Minute + 5*time.Second: {"MemoryAlarm"},
+			time.Minute - 5*time.Second: nil, time.Minute + 5*time.Second: {"RabbitMQMemoryAlarm"},
 		},
 	},
 	{
@@ -277,7 +277,7 @@ var scenarios = []scenario{
 		changes: map[string]string{nodeSeries("rabbitmq_alarms_free_disk_space_watermark", "rabbit3",
 			""): stepAfterOneMinute("0", "1")},
 		firing: map[time.Duration][]string{
-			time.Minute - 5*time.Second: nil, time.Minute + 5*time.Second: {"DiskAlarm"},
+			time.Minute - 5*time.Second: nil, time.Minute + 5*time.Second: {"RabbitMQDiskAlarm"},
 		},
 	},
 	{
@@ -286,7 +286,7 @@ var scenarios = []scenario{
 			nodeSeries("rabbitmq_disk_space_available_bytes", "rabbit3", ""): stepAfterOneMinute("50000000000", "0"),
 		},
 		firing: map[time.Duration][]string{
-			time.Minute - 5*time.Second: nil, time.Minute + 5*time.Second: {"DiskAlarm"},
+			time.Minute - 5*time.Second: nil, time.Minute + 5*time.Second: {"RabbitMQDiskAlarm"},
 		},
 	},
 	{
@@ -297,7 +297,7 @@ var scenarios = []scenario{
 				samplesIn1Hour+2*samplesIn10Min),
 		},
 		firing: map[time.Duration][]string{
-			20 * time.Minute: nil, 35 * time.Minute: nil, 50 * time.Minute: {"DiskFillsUp"},
+			20 * time.Minute: nil, 35 * time.Minute: nil, 50 * time.Minute: {"RabbitMQDiskSpaceFillingUp"},
 		},
 	},
 	{
@@ -308,7 +308,7 @@ var scenarios = []scenario{
 				samplesIn1Hour+2*samplesIn10Min),
 		},
 		firing:     map[time.Duration][]string{50 * time.Minute: nil},
-		nearMisses: []string{"DiskFillsUp"},
+		nearMisses: []string{"RabbitMQDiskSpaceFillingUp"},
 	},
 	{
 		name: "a disk with 50 GB free receives a single 5 GB file",
@@ -318,14 +318,14 @@ var scenarios = []scenario{
 				samplesIn1Hour/2, samplesIn1Hour/2+2*samplesIn10Min),
 		},
 		firing:     map[time.Duration][]string{50 * time.Minute: nil, time.Hour: nil},
-		nearMisses: []string{"DiskFillsUp"},
+		nearMisses: []string{"RabbitMQDiskSpaceFillingUp"},
 	},
 	{
 		name: "messages are published, but none is confirmed any more",
 		changes: onEveryNode("rabbitmq_global_messages_confirmed_total", `,protocol="amqp091"`,
 			stepAfterOneMinute("0+500", "30000")),
 		firing: map[time.Duration][]string{
-			time.Minute + 20*time.Second: nil, time.Minute + 45*time.Second: {"NothingConfirmed"},
+			time.Minute + 20*time.Second: nil, time.Minute + 45*time.Second: {"RabbitMQNoPublisherConfirms"},
 		},
 	},
 	{
@@ -335,7 +335,7 @@ var scenarios = []scenario{
 			onEveryNode("rabbitmq_global_messages_received_confirm_total", `,protocol="amqp091"`, always("501")),
 			onEveryNode("rabbitmq_channel_messages_unconfirmed", "", always("1")),
 		),
-		firing: map[time.Duration][]string{time.Minute: {"NothingConfirmed"}},
+		firing: map[time.Duration][]string{time.Minute: {"RabbitMQNoPublisherConfirms"}},
 	},
 	{
 		name: "nothing is published",
@@ -344,14 +344,14 @@ var scenarios = []scenario{
 			onEveryNode("rabbitmq_global_messages_received_confirm_total", `,protocol="amqp091"`, always("0")),
 		),
 		firing:     map[time.Duration][]string{2 * time.Minute: nil},
-		nearMisses: []string{"NothingConfirmed"},
+		nearMisses: []string{"RabbitMQNoPublisherConfirms"},
 	},
 	{
 		name: "a queue has no leader",
 		changes: map[string]string{agentSeries("warren_queues_without_leader", "rabbit1",
 			""): stepAfterOneMinute("0", "1")},
 		firing: map[time.Duration][]string{
-			time.Minute + 25*time.Second: nil, time.Minute + 35*time.Second: {"QueueWithoutLeader"},
+			time.Minute + 25*time.Second: nil, time.Minute + 35*time.Second: {"RabbitMQQueueWithoutLeader"},
 		},
 	},
 	{
@@ -363,14 +363,14 @@ var scenarios = []scenario{
 		firing: map[time.Duration][]string{
 			time.Minute + 15*time.Second: nil, time.Minute + 35*time.Second: nil,
 		},
-		nearMisses: []string{"QueueWithoutLeader"},
+		nearMisses: []string{"RabbitMQQueueWithoutLeader"},
 	},
 	{
 		name: "elections keep repeating",
 		// Each of the three nodes counts 1,300 elections per scrape, for 2,000 Raft groups.
 		changes: onEveryNode("warren_raft_elections", "", stepAfterOneMinute("700", "2000+1300")),
 		firing: map[time.Duration][]string{
-			time.Minute + 30*time.Second: nil, 2 * time.Minute: {"ElectionsRepeat"},
+			time.Minute + 30*time.Second: nil, 2 * time.Minute: {"RabbitMQFrequentLeaderElections"},
 		},
 	},
 	{
@@ -378,21 +378,21 @@ var scenarios = []scenario{
 		// Each of the three nodes counts 2,000 more elections, for 2,000 Raft groups.
 		changes:    onEveryNode("warren_raft_elections", "", stepAfterOneMinute("700", "2700")),
 		firing:     map[time.Duration][]string{time.Minute + 45*time.Second: nil},
-		nearMisses: []string{"ElectionsRepeat"},
+		nearMisses: []string{"RabbitMQFrequentLeaderElections"},
 	},
 	{
 		name:    "a classic queue has crashed",
 		changes: map[string]string{agentSeries("warren_queues_down", "rabbit1", ""): stepAfterOneMinute("0", "1")},
 		firing: map[time.Duration][]string{
-			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"QueueDown"},
+			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"RabbitMQQueueDown"},
 		},
 	},
 	{
 		name: "a queue was declared with too few nodes",
-		changes: map[string]string{agentSeries("warren_queues_lacking_replicas", "rabbit1",
+		changes: map[string]string{agentSeries("warren_queues_under_replicated", "rabbit1",
 			""): stepAfterOneMinute("0", "1")},
 		firing: map[time.Duration][]string{
-			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"TooFewReplicas"},
+			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"RabbitMQQueueUnderReplicated"},
 		},
 	},
 	{
@@ -400,7 +400,7 @@ var scenarios = []scenario{
 		changes: map[string]string{agentSeries("warren_queues_with_offline_replicas", "rabbit1",
 			""): stepAfterOneMinute("0", "4")},
 		firing: map[time.Duration][]string{
-			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"ReplicasOffline"},
+			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"RabbitMQReplicaOffline"},
 		},
 	},
 	{
@@ -408,7 +408,7 @@ var scenarios = []scenario{
 		changes: map[string]string{nodeSeries("warren_raft_stopped_replicas", "rabbit2",
 			""): stepAfterOneMinute("0", "1")},
 		firing: map[time.Duration][]string{
-			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"ReplicasOffline"},
+			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"RabbitMQReplicaOffline"},
 		},
 	},
 	{
@@ -416,13 +416,13 @@ var scenarios = []scenario{
 		changes: merge(nodesDown(samplesIn1Hour, "rabbit2"), map[string]string{
 			agentSeries("warren_queues_with_offline_replicas", "rabbit1", ""): stepAfterOneMinute("0", "4"),
 		}),
-		firing:     map[time.Duration][]string{4 * time.Minute: {"NodeDown"}},
-		nearMisses: []string{"ReplicasOffline"},
+		firing:     map[time.Duration][]string{4 * time.Minute: {"RabbitMQNodeDown"}},
+		nearMisses: []string{"RabbitMQReplicaOffline"},
 	},
 	{
 		name:    "a monitored queue loses its consumers",
 		changes: map[string]string{queueSeries("consumers"): stepAfterOneMinute("1", "0")},
-		firing:  map[time.Duration][]string{10 * time.Minute: nil, 12 * time.Minute: {"NobodyConsumes"}},
+		firing:  map[time.Duration][]string{10 * time.Minute: nil, 12 * time.Minute: {"RabbitMQQueueWithoutConsumers"}},
 	},
 	{
 		name: "a monitored queue without consumers is empty",
@@ -430,7 +430,7 @@ var scenarios = []scenario{
 			queueSeries("consumers"): stepAfterOneMinute("1", "0"), queueSeries("messages_ready"): always("0"),
 		},
 		firing:     map[time.Duration][]string{12 * time.Minute: nil},
-		nearMisses: []string{"NobodyConsumes"},
+		nearMisses: []string{"RabbitMQQueueWithoutConsumers"},
 	},
 	{
 		name: "nobody reads a monitored stream, which keeps its messages",
@@ -440,13 +440,13 @@ var scenarios = []scenario{
 			queueSeries("process_reductions_total"): always("0"),
 		},
 		firing:     map[time.Duration][]string{12 * time.Minute: nil},
-		nearMisses: []string{"NobodyConsumes"},
+		nearMisses: []string{"RabbitMQQueueWithoutConsumers"},
 	},
 	{
 		name:    "a node does not report the monitored queues",
 		changes: map[string]string{queueScrapeUp("rabbit1"): stepAfterOneMinute("1", "0")},
 		firing: map[time.Duration][]string{
-			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"QueuesNotRead"},
+			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"RabbitMQQueueMetricsMissing"},
 		},
 	},
 	{
@@ -455,7 +455,7 @@ var scenarios = []scenario{
 			// The values are in seconds. The warning period began a day ago.
 			certificateExpiry("rabbit1"): always("2505600"), certificateWarning("rabbit1"): always("-86400"),
 		},
-		firing: map[time.Duration][]string{10 * time.Second: nil, 20 * time.Second: {"CertificateEnds"}},
+		firing: map[time.Duration][]string{10 * time.Second: nil, 20 * time.Second: {"RabbitMQCertificateExpiringSoon"}},
 	},
 	{
 		name: "a certificate that is valid for six days expires in three",
@@ -465,7 +465,7 @@ var scenarios = []scenario{
 			certificateExpiry("rabbit1"): always("259200"), certificateWarning("rabbit1"): always("155520"),
 		},
 		firing:     map[time.Duration][]string{time.Minute: nil},
-		nearMisses: []string{"CertificateEnds"},
+		nearMisses: []string{"RabbitMQCertificateExpiringSoon"},
 	},
 	{
 		name: "a certificate expires",
@@ -473,15 +473,15 @@ var scenarios = []scenario{
 		changes: map[string]string{certificateExpiry("rabbit1"): always("70"),
 			certificateWarning("rabbit1"): always("-100")},
 		firing: map[time.Duration][]string{
-			time.Minute: {"CertificateEnds"}, time.Minute + 15*time.Second: nil,
-			time.Minute + 35*time.Second: {"CertificateEnded"},
+			time.Minute: {"RabbitMQCertificateExpiringSoon"}, time.Minute + 15*time.Second: nil,
+			time.Minute + 35*time.Second: {"RabbitMQCertificateExpired"},
 		},
 	},
 	{
 		name:    "all consumers leave",
 		changes: onEveryNode("rabbitmq_global_consumers", `,protocol="amqp091"`, stepAfterOneMinute("2", "0")),
 		firing: map[time.Duration][]string{
-			10 * time.Minute: nil, 12 * time.Minute: {"ConsumersGone"}, 45 * time.Minute: {"ConsumersGone"},
+			10 * time.Minute: nil, 12 * time.Minute: {"RabbitMQNoConsumers"}, 45 * time.Minute: {"RabbitMQNoConsumers"},
 		},
 	},
 	{
@@ -492,28 +492,28 @@ var scenarios = []scenario{
 			onEveryNode("rabbitmq_queue_messages_ready_bytes", "", always("0")),
 		),
 		firing:     map[time.Duration][]string{12 * time.Minute: nil},
-		nearMisses: []string{"ConsumersGone"},
+		nearMisses: []string{"RabbitMQNoConsumers"},
 	},
 	{
 		name:       "there never was a consumer",
 		changes:    onEveryNode("rabbitmq_global_consumers", `,protocol="amqp091"`, always("0")),
 		firing:     map[time.Duration][]string{12 * time.Minute: nil},
-		nearMisses: []string{"ConsumersGone"},
+		nearMisses: []string{"RabbitMQNoConsumers"},
 	},
 	{
 		name: "the number of unacknowledged messages grows",
 		changes: onEveryNode("rabbitmq_queue_messages_unacked", "",
 			fmt.Sprintf("20x%d 20+10x%d", samplesIn10Min, samplesIn1Hour)),
 		firing: map[time.Duration][]string{
-			10 * time.Minute: nil, 15 * time.Minute: nil, 25 * time.Minute: {"UnacknowledgedGrows"},
-			45 * time.Minute: {"UnacknowledgedGrows"},
+			10 * time.Minute: nil, 15 * time.Minute: nil, 25 * time.Minute: {"RabbitMQUnackedMessagesGrowing"},
+			45 * time.Minute: {"RabbitMQUnackedMessagesGrowing"},
 		},
 	},
 	{
 		name:       "the number of unacknowledged messages is high but constant",
 		changes:    onEveryNode("rabbitmq_queue_messages_unacked", "", always("5000")),
 		firing:     map[time.Duration][]string{25 * time.Minute: nil},
-		nearMisses: []string{"UnacknowledgedGrows"},
+		nearMisses: []string{"RabbitMQUnackedMessagesGrowing"},
 	},
 	{
 		name: "messages are rejected",
@@ -522,7 +522,7 @@ var scenarios = []scenario{
 				"7"),
 		},
 		firing: map[time.Duration][]string{
-			time.Minute - 5*time.Second: nil, time.Minute + 5*time.Second: {"DeadLetters"}, 10 * time.Minute: nil,
+			time.Minute - 5*time.Second: nil, time.Minute + 5*time.Second: {"RabbitMQMessagesDeadLettered"}, 10 * time.Minute: nil,
 		},
 	},
 	{
@@ -532,7 +532,7 @@ var scenarios = []scenario{
 				"0+7"),
 		},
 		firing:     map[time.Duration][]string{2 * time.Minute: nil},
-		nearMisses: []string{"DeadLetters"},
+		nearMisses: []string{"RabbitMQMessagesDeadLettered"},
 	},
 	{
 		name: "one node leads most queues",
@@ -540,7 +540,7 @@ var scenarios = []scenario{
 			queuesLedBy("rabbit1"): always("30"), queuesLedBy("rabbit2"): always("0"),
 			queuesLedBy("rabbit3"): always("0"),
 		},
-		firing: map[time.Duration][]string{9 * time.Minute: nil, 11 * time.Minute: {"LeadersNotSpread"}},
+		firing: map[time.Duration][]string{9 * time.Minute: nil, 11 * time.Minute: {"RabbitMQLeadersUnbalanced"}},
 	},
 	{
 		name: "one node leads all queues, but there are only a few",
@@ -549,7 +549,7 @@ var scenarios = []scenario{
 			queuesLedBy("rabbit3"): always("0"),
 		},
 		firing:     map[time.Duration][]string{11 * time.Minute: nil},
-		nearMisses: []string{"LeadersNotSpread"},
+		nearMisses: []string{"RabbitMQLeadersUnbalanced"},
 	},
 	{
 		name: "an agent that is cut off sees no leaders, and one that has taken over sees all",
@@ -558,7 +558,7 @@ var scenarios = []scenario{
 			agentSeries("warren_queues_without_leader", "rabbit2", ""): always("0"),
 		},
 		firing:     map[time.Duration][]string{4 * time.Minute: nil},
-		nearMisses: []string{"QueueWithoutLeader"},
+		nearMisses: []string{"RabbitMQQueueWithoutLeader"},
 	},
 	{
 		name: "a queue has no leader, and another agent takes over",
@@ -567,18 +567,18 @@ var scenarios = []scenario{
 			agentSeries("warren_queues_without_leader", "rabbit2", ""): fmt.Sprintf("_x%d %s", samplesIn1Min,
 				always("1")),
 		},
-		firing: map[time.Duration][]string{time.Minute + 10*time.Second: {"QueueWithoutLeader"}},
+		firing: map[time.Duration][]string{time.Minute + 10*time.Second: {"RabbitMQQueueWithoutLeader"}},
 	},
 	{
 		name:    "a clock is ten seconds behind",
 		changes: map[string]string{agentSeries("warren_agent_time_seconds", "rabbit1", ""): always("-10+5")},
-		firing:  map[time.Duration][]string{time.Minute: nil, 3 * time.Minute: {"ClockSkew"}},
+		firing:  map[time.Duration][]string{time.Minute: nil, 3 * time.Minute: {"RabbitMQClockSkew"}},
 	},
 	{
 		name:       "a clock is two seconds behind",
 		changes:    map[string]string{agentSeries("warren_agent_time_seconds", "rabbit1", ""): always("-2+5")},
 		firing:     map[time.Duration][]string{3 * time.Minute: nil},
-		nearMisses: []string{"ClockSkew"},
+		nearMisses: []string{"RabbitMQClockSkew"},
 	},
 	{
 		name: "a virtual host stays stopped",
@@ -586,7 +586,7 @@ var scenarios = []scenario{
 			repairSeries("problems", peer.VHostStopped): stepAfterOneMinute("0", "1"),
 		},
 		firing: map[time.Duration][]string{
-			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"VirtualHostDown"},
+			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"RabbitMQVHostStopped"},
 		},
 	},
 	{
@@ -595,7 +595,7 @@ var scenarios = []scenario{
 			repairSeries("problems", peer.VHostStopped): "0x11 1x2 " + always("0"),
 		},
 		firing:     map[time.Duration][]string{time.Minute + 5*time.Second: nil, 4 * time.Minute: nil},
-		nearMisses: []string{"VirtualHostDown"},
+		nearMisses: []string{"RabbitMQVHostStopped"},
 	},
 	{
 		name: "a replica crashes three times, and then keeps running",
@@ -604,7 +604,7 @@ var scenarios = []scenario{
 			repairSeries("repairs_total", peer.ReplicaStopped): "0x11 1x119 2x119 " + always("3"),
 		},
 		firing: map[time.Duration][]string{
-			20 * time.Minute: nil, 26 * time.Minute: {"RepairsRepeated"}, 66 * time.Minute: nil,
+			20 * time.Minute: nil, 26 * time.Minute: {"RabbitMQFrequentRepairs"}, 66 * time.Minute: nil,
 		},
 	},
 	{
@@ -614,7 +614,7 @@ var scenarios = []scenario{
 			repairSeries("repairs_total", peer.VMFrozen): "0x57 stale _x5 1x53 stale _x5 2x53 stale _x5 " +
 				always("3"),
 		},
-		firing: map[time.Duration][]string{16 * time.Minute: nil, 21 * time.Minute: {"RepairsRepeated"}},
+		firing: map[time.Duration][]string{16 * time.Minute: nil, 21 * time.Minute: {"RabbitMQFrequentRepairs"}},
 	},
 	{
 		name: "one incident needs a thousand repairs",
@@ -623,7 +623,7 @@ var scenarios = []scenario{
 			repairSeries("repairs_total", peer.ReplicaStopped): "0x47 0+25x40 " + always("1000"),
 		},
 		firing:     map[time.Duration][]string{6 * time.Minute: nil, 16 * time.Minute: nil},
-		nearMisses: []string{"RepairsRepeated"},
+		nearMisses: []string{"RabbitMQFrequentRepairs"},
 	},
 	{
 		name: "a node that was repaired long ago is restarted twice, and then replaced",
@@ -632,7 +632,7 @@ var scenarios = []scenario{
 				always("0"),
 		},
 		firing:     map[time.Duration][]string{21 * time.Minute: nil},
-		nearMisses: []string{"RepairsRepeated"},
+		nearMisses: []string{"RabbitMQFrequentRepairs"},
 	},
 	{
 		name: "a replica cannot be restarted",
@@ -640,7 +640,7 @@ var scenarios = []scenario{
 			repairSeries("repairs_exhausted", peer.ReplicaStopped): stepAfterOneMinute("0", "1"),
 		},
 		firing: map[time.Duration][]string{
-			time.Minute + 10*time.Second: nil, time.Minute + 20*time.Second: {"RepairBudgetExhausted"},
+			time.Minute + 10*time.Second: nil, time.Minute + 20*time.Second: {"RabbitMQRepairBudgetExhausted"},
 		},
 	},
 	{
@@ -649,26 +649,26 @@ var scenarios = []scenario{
 			repairSeries("repairs_exhausted", peer.ReplicaStopped): "0x11 1 " + always("0"),
 		},
 		firing:     map[time.Duration][]string{time.Minute: nil, 2 * time.Minute: nil},
-		nearMisses: []string{"RepairBudgetExhausted"},
+		nearMisses: []string{"RabbitMQRepairBudgetExhausted"},
 	},
 	{
 		name: "the next backup is overdue",
 		changes: map[string]string{
 			backupSeries("last_success_seconds"): always("0"), backupSeries("due_seconds"): always("120"),
 		},
-		firing: map[time.Duration][]string{3 * time.Minute: nil, 5 * time.Minute: {"TaskOverdue"}},
+		firing: map[time.Duration][]string{3 * time.Minute: nil, 5 * time.Minute: {"RabbitMQTaskOverdue"}},
 	},
 	{
 		name:       "a backup was taken once, without a deadline for the next",
 		changes:    map[string]string{backupSeries("last_success_seconds"): always("0")},
 		firing:     map[time.Duration][]string{5 * time.Minute: nil},
-		nearMisses: []string{"TaskOverdue"},
+		nearMisses: []string{"RabbitMQTaskOverdue"},
 	},
 	{
 		name:    "a rule cannot be evaluated",
 		changes: map[string]string{ruleFailures: fmt.Sprintf("0x%d 0+1x%d", samplesIn1Min-1, samplesIn1Hour)},
 		firing: map[time.Duration][]string{
-			time.Minute + 5*time.Second: nil, time.Minute + 40*time.Second: {"RulesFail"},
+			time.Minute + 5*time.Second: nil, time.Minute + 40*time.Second: {"PrometheusRuleFailures"},
 		},
 	},
 	{
@@ -688,7 +688,7 @@ var scenarios = []scenario{
 	{
 		name:    "a consumer is too slow",
 		changes: map[string]string{queueSeries("messages"): stepAfterOneMinute("3", "1001")},
-		firing:  map[time.Duration][]string{5 * time.Minute: nil, 7 * time.Minute: {"QueueBacklog"}},
+		firing:  map[time.Duration][]string{5 * time.Minute: nil, 7 * time.Minute: {"RabbitMQQueueBacklog"}},
 	},
 	{
 		name: "a burst is consumed within two minutes",
@@ -696,7 +696,7 @@ var scenarios = []scenario{
 			queueSeries("messages"): fmt.Sprintf("3x%d 5000x%d %s", samplesIn1Min-1, 2*samplesIn1Min, always("3")),
 		},
 		firing:     map[time.Duration][]string{2 * time.Minute: nil, 7 * time.Minute: nil},
-		nearMisses: []string{"QueueBacklog"},
+		nearMisses: []string{"RabbitMQQueueBacklog"},
 	},
 	{
 		name:    "Alertmanager stops",
@@ -717,7 +717,7 @@ var scenarios = []scenario{
 		name:    "a notification fails",
 		changes: map[string]string{failedNotifications: stepAfterOneMinute("0", "1")},
 		firing: map[time.Duration][]string{
-			time.Minute - 5*time.Second: nil, time.Minute + 5*time.Second: {"NotificationsFail"},
+			time.Minute - 5*time.Second: nil, time.Minute + 5*time.Second: {"AlertmanagerFailedToSendAlerts"},
 			12 * time.Minute: nil,
 		},
 	},
@@ -725,7 +725,7 @@ var scenarios = []scenario{
 		name:       "notifications failed long ago",
 		changes:    map[string]string{failedNotifications: always("3")},
 		firing:     map[time.Duration][]string{time.Minute: nil, 12 * time.Minute: nil},
-		nearMisses: []string{"NotificationsFail"},
+		nearMisses: []string{"AlertmanagerFailedToSendAlerts"},
 	},
 	{
 		name: "the load balancer stops",
@@ -736,28 +736,28 @@ var scenarios = []scenario{
 			balancerSeesNodeUp("rabbit3"): stepAfterOneMinute("1", "_"),
 		},
 		firing: map[time.Duration][]string{
-			time.Minute + 10*time.Second: nil, time.Minute + 20*time.Second: {"LoadBalancerDown"},
+			time.Minute + 10*time.Second: nil, time.Minute + 20*time.Second: {"RabbitMQLoadBalancerDown"},
 		},
 	},
 	{
 		name:    "the virtual address stops responding",
 		changes: map[string]string{virtualAddressUp: stepAfterOneMinute("1", "0")},
 		firing: map[time.Duration][]string{
-			time.Minute + 25*time.Second: nil, time.Minute + 35*time.Second: {"VirtualAddressDown"},
+			time.Minute + 25*time.Second: nil, time.Minute + 35*time.Second: {"RabbitMQVirtualAddressDown"},
 		},
 	},
 	{
 		name:       "the virtual address fails a single probe",
 		changes:    map[string]string{virtualAddressUp: "1x12 0x3 " + always("1")},
 		firing:     map[time.Duration][]string{time.Minute + 10*time.Second: nil, 2 * time.Minute: nil},
-		nearMisses: []string{"VirtualAddressDown"},
+		nearMisses: []string{"RabbitMQVirtualAddressDown"},
 	},
 	{
 		name: "the load balancer marks a running node as down",
 		changes: map[string]string{
 			balancerSeesNodeUp("rabbit2"): stepAfterOneMinute("1", "0"), activeServers: stepAfterOneMinute("3", "2"),
 		},
-		firing: map[time.Duration][]string{2 * time.Minute: nil, 3*time.Minute + 10*time.Second: {"ServerDown"}},
+		firing: map[time.Duration][]string{2 * time.Minute: nil, 3*time.Minute + 10*time.Second: {"RabbitMQBackendServerDown"}},
 	},
 }
 

@@ -39,34 +39,34 @@ func violationKinds(violations []Violation) []Kind {
 }
 
 func TestCheckAlerts(t *testing.T) {
-	// The fault "broken" requires NoMajority within 30 s of taking effect, that is, by 40 s. It also allows
-	// NodeDown. The fault "harmless" has no entry, so it expects no alerts.
-	expected := map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec, "NodeDown")}
+	// The fault "broken" requires RabbitMQNoMajority within 30 s of taking effect, that is, by 40 s. It also allows
+	// RabbitMQNodeDown. The fault "harmless" has no entry, so it expects no alerts.
+	expected := map[string]AlertExpectation{"broken": MustFire("RabbitMQNoMajority", 30*sec, "RabbitMQNodeDown")}
 	for name, tc := range map[string]struct {
 		fault string
 		fired []FiredAlert
 		want  []Kind
 	}{
-		"in time": {"broken", []FiredAlert{fires("NoMajority", 35*sec, 100*sec)}, nil},
+		"in time": {"broken", []FiredAlert{fires("RabbitMQNoMajority", 35*sec, 100*sec)}, nil},
 		"in time, with an allowed alert": {"broken",
-			[]FiredAlert{fires("NoMajority", 35*sec, 100*sec), fires("NodeDown", 90*sec, 99*sec)}, nil},
+			[]FiredAlert{fires("RabbitMQNoMajority", 35*sec, 100*sec), fires("RabbitMQNodeDown", 90*sec, 99*sec)}, nil},
 		"never fired": {"broken", nil, []Kind{AlertMissing}},
-		"too late": {"broken", []FiredAlert{fires("NoMajority", 41*sec, 100*sec)},
+		"too late": {"broken", []FiredAlert{fires("RabbitMQNoMajority", 41*sec, 100*sec)},
 			[]Kind{AlertMissing}},
-		"before the fault": {"broken", []FiredAlert{fires("NoMajority", 2*sec, 100*sec)},
+		"before the fault": {"broken", []FiredAlert{fires("RabbitMQNoMajority", 2*sec, 100*sec)},
 			[]Kind{AlertMissing}},
-		"an unexpected alert": {"broken", []FiredAlert{fires("NoMajority", 35*sec, 99*sec),
-			fires("DiskAlarm", 50*sec, 60*sec)}, []Kind{FalseAlarm}},
+		"an unexpected alert": {"broken", []FiredAlert{fires("RabbitMQNoMajority", 35*sec, 99*sec),
+			fires("RabbitMQDiskAlarm", 50*sec, 60*sec)}, []Kind{FalseAlarm}},
 		"no alert expected or fired": {"harmless", nil, nil},
-		"an alert during a fault that expects none": {"harmless", []FiredAlert{fires("NodeDown", 50*sec, 60*sec)},
+		"an alert during a fault that expects none": {"harmless", []FiredAlert{fires("RabbitMQNodeDown", 50*sec, 60*sec)},
 			[]Kind{FalseAlarm}},
-		"an alert after a fault that expects none": {"harmless", []FiredAlert{fires("NodeDown", 110*sec, 115*sec)},
+		"an alert after a fault that expects none": {"harmless", []FiredAlert{fires("RabbitMQNodeDown", 110*sec, 115*sec)},
 			[]Kind{FalseAlarm}},
 		"another process fills the disk": {"harmless",
-			[]FiredAlert{fires("DiskFillsUp", 50*sec, 60*sec)}, nil},
+			[]FiredAlert{fires("RabbitMQDiskSpaceFillingUp", 50*sec, 60*sec)}, nil},
 		"a receiver does not respond": {"harmless",
-			[]FiredAlert{fires("NotificationsFail", 50*sec, 60*sec)}, nil},
-		"an alert before a fault that expects none": {"harmless", []FiredAlert{fires("NodeDown", 1*sec, 60*sec)},
+			[]FiredAlert{fires("AlertmanagerFailedToSendAlerts", 50*sec, 60*sec)}, nil},
+		"an alert before a fault that expects none": {"harmless", []FiredAlert{fires("RabbitMQNodeDown", 1*sec, 60*sec)},
 			nil},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -80,39 +80,39 @@ func TestCheckAlerts(t *testing.T) {
 // normally ignored, but they must fail a run whose only fault is history.Nothing, which does nothing.
 func TestAnyAlertFailsARunWithoutFaults(t *testing.T) {
 	h := historyWithSingleFault(history.Nothing)
-	alwaysFiring := []FiredAlert{fires("NodeDown", 0, 120*sec)}
+	alwaysFiring := []FiredAlert{fires("RabbitMQNodeDown", 0, 120*sec)}
 	outcomes, violations := CheckAlerts(h, alwaysFiring, nil)
 	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
 	// The fields are the fault, the alert, the time until it fired, whether it fired, and its deadline.
-	assert.Equal(t, []AlertOutcome{{history.Nothing, "NodeDown", 0, true, 0}}, outcomes)
+	assert.Equal(t, []AlertOutcome{{history.Nothing, "RabbitMQNodeDown", 0, true, 0}}, outcomes)
 	// Put a real fault before the harmless one. The early alert is now ignored.
 	h.Faults = append(historyWithSingleFault("broken").Faults, h.Faults...)
 	_, violations = CheckAlerts(h, alwaysFiring,
-		map[string]AlertExpectation{"broken": {May: []string{"NodeDown"}}})
+		map[string]AlertExpectation{"broken": {May: []string{"RabbitMQNodeDown"}}})
 	assert.Empty(t, violations, "the alert is not attributed to a harmless fault that follows a real one")
 }
 
 func TestAlternativeAlertSatisfiesRequirement(t *testing.T) {
 	expected := map[string]AlertExpectation{
-		"broken": {Must: []RequiredAlert{{Alert: "NodeDown", Alternatives: []string{"ServerDown"},
+		"broken": {Must: []RequiredAlert{{Alert: "RabbitMQNodeDown", Alternatives: []string{"RabbitMQBackendServerDown"},
 			Within: 60 * sec}}},
 	}
-	fired := []FiredAlert{fires("ServerDown", 40*sec, 99*sec), fires("NodeDown", 90*sec, 99*sec)}
+	fired := []FiredAlert{fires("RabbitMQBackendServerDown", 40*sec, 99*sec), fires("RabbitMQNodeDown", 90*sec, 99*sec)}
 	assert.True(t, expected["broken"].SatisfiedBy(fired[:1]))
 	outcomes, violations := CheckAlerts(historyWithSingleFault("broken"), fired, expected)
 	assert.Empty(t, violations)
 	// The fields are the fault, the alert, the time until it fired, whether it fired, and its deadline.
 	assert.Equal(t, []AlertOutcome{
-		{"broken", "ServerDown", 30 * sec, true, 60 * sec}, {"broken", "NodeDown", 80 * sec, true, 0},
+		{"broken", "RabbitMQBackendServerDown", 30 * sec, true, 60 * sec}, {"broken", "RabbitMQNodeDown", 80 * sec, true, 0},
 	}, outcomes)
 	_, violations = CheckAlerts(historyWithSingleFault("broken"), nil, expected)
-	assert.Contains(t, violations[0].Text, "NodeDown or ServerDown did not fire")
+	assert.Contains(t, violations[0].Text, "RabbitMQNodeDown or RabbitMQBackendServerDown did not fire")
 }
 
-// On a slow machine, alerts may take longer to fire. In addition, NodeDown fires once a node has been down
+// On a slow machine, alerts may take longer to fire. In addition, RabbitMQNodeDown fires once a node has been down
 // for two minutes, so it is not a false alarm on a machine where a restart takes longer than that.
 func TestSlowMachinesGetMoreTime(t *testing.T) {
-	expected := map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)}
+	expected := map[string]AlertExpectation{"broken": MustFire("RabbitMQNoMajority", 30*sec)}
 	h := historyWithSingleFault("broken")
 	// check evaluates the alerts on a machine on which a node takes the given time to restart. Deadlines apply
 	// unchanged if a restart takes 15 s, and are doubled if it takes 30 s.
@@ -121,8 +121,8 @@ func TestSlowMachinesGetMoreTime(t *testing.T) {
 		_, violations := CheckAlerts(h, fired, expected)
 		return violationKinds(violations)
 	}
-	late := fires("NoMajority", 60*sec, 100*sec)
-	down := fires("NodeDown", 90*sec, 99*sec)
+	late := fires("RabbitMQNoMajority", 60*sec, 100*sec)
+	down := fires("RabbitMQNodeDown", 90*sec, 99*sec)
 	assert.Equal(t, []Kind{AlertMissing}, check(15*sec, late))
 	assert.Empty(t, check(30*sec, late))
 	assert.Equal(t, []Kind{FalseAlarm}, check(30*sec, late, down))
@@ -131,7 +131,7 @@ func TestSlowMachinesGetMoreTime(t *testing.T) {
 
 func TestAWorkloadExplainsItsOwnAlerts(t *testing.T) {
 	h := historyWithSingleFault("harmless")
-	fired := []FiredAlert{fires("DeadLetters", 50*sec, 60*sec)}
+	fired := []FiredAlert{fires("RabbitMQMessagesDeadLettered", 50*sec, 60*sec)}
 	_, violations := CheckAlerts(h, fired, nil)
 	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
 	h.Workload = "dead-letters"
@@ -143,18 +143,18 @@ func TestAFaultThatNeverTookEffectRequiresNoAlerts(t *testing.T) {
 	h := historyWithSingleFault("broken")
 	h.Faults[0].Injected = 0
 	outcomes, violations := CheckAlerts(h, nil,
-		map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)})
+		map[string]AlertExpectation{"broken": MustFire("RabbitMQNoMajority", 30*sec)})
 	assert.Empty(t, outcomes)
 	assert.Empty(t, violations)
 }
 
 func TestAlertOutcomesAreTimedFromTheInjection(t *testing.T) {
 	outcomes, _ := CheckAlerts(historyWithSingleFault("broken"),
-		[]FiredAlert{fires("NodeDown", 90*sec, 95*sec), fires("NoMajority", 35*sec, 100*sec)},
-		map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec, "NodeDown")})
+		[]FiredAlert{fires("RabbitMQNodeDown", 90*sec, 95*sec), fires("RabbitMQNoMajority", 35*sec, 100*sec)},
+		map[string]AlertExpectation{"broken": MustFire("RabbitMQNoMajority", 30*sec, "RabbitMQNodeDown")})
 	// The fields are the fault, the alert, the time until it fired, whether it fired, and its deadline.
 	assert.Equal(t, []AlertOutcome{
-		{"broken", "NoMajority", 25 * sec, true, 30 * sec}, {"broken", "NodeDown", 80 * sec, true, 0},
+		{"broken", "RabbitMQNoMajority", 25 * sec, true, 30 * sec}, {"broken", "RabbitMQNodeDown", 80 * sec, true, 0},
 	}, outcomes)
 }
 
@@ -162,12 +162,12 @@ func TestAlertOutcomesAreTimedFromTheInjection(t *testing.T) {
 // passed. This test checks the two methods that decide this.
 func TestAFaultStaysUntilAllItsAlertsFire(t *testing.T) {
 	both := AlertExpectation{
-		Must: []RequiredAlert{{Alert: "NoMajority", Within: 30 * sec}, {Alert: "NodeDown", Within: 60 * sec}},
-		May:  []string{"NoServers"},
+		Must: []RequiredAlert{{Alert: "RabbitMQNoMajority", Within: 30 * sec}, {Alert: "RabbitMQNodeDown", Within: 60 * sec}},
+		May:  []string{"RabbitMQNoBackendServers"},
 	}
 	assert.Equal(t, 60*sec, both.LongestDeadline())
-	assert.False(t, both.SatisfiedBy([]FiredAlert{fires("NoMajority", 0, sec), fires("NoServers", 0, sec)}))
-	assert.True(t, both.SatisfiedBy([]FiredAlert{fires("NodeDown", 0, sec), fires("NoMajority", 0, sec)}))
+	assert.False(t, both.SatisfiedBy([]FiredAlert{fires("RabbitMQNoMajority", 0, sec), fires("RabbitMQNoBackendServers", 0, sec)}))
+	assert.True(t, both.SatisfiedBy([]FiredAlert{fires("RabbitMQNodeDown", 0, sec), fires("RabbitMQNoMajority", 0, sec)}))
 	assert.True(t, AlertExpectation{}.SatisfiedBy(nil))
 }
 

@@ -57,12 +57,12 @@ var guarantees = []Guarantee{
 	{
 		Workload: "classic", Unreplicated: true,
 		// A classic queue is unavailable while its node is down.
-		ExplainedAlerts:  []string{"QueueDown", "NothingConfirmed"},
-		ImpossibleAlerts: []string{"QueueWithoutLeader", "ReplicasOffline"},
+		ExplainedAlerts:  []string{"RabbitMQQueueDown", "RabbitMQNoPublisherConfirms"},
+		ImpossibleAlerts: []string{"RabbitMQQueueWithoutLeader", "RabbitMQReplicaOffline"},
 	},
 	{Workload: "stream", Unsynced: true, FanOut: true, Ordered: true},
 	{Workload: "dead-letters", ExtraDeliveryPause: deadLetterRetryDelay,
-		ExplainedAlerts: []string{"DeadLetters"}},
+		ExplainedAlerts: []string{"RabbitMQMessagesDeadLettered"}},
 	{Workload: "single-active-consumer", Ordered: true, SingleActiveConsumer: true,
 		ExtraDeliveryPause: consumerFailoverDelay},
 	{Workload: "priorities", PrioritiesFirst: true},
@@ -70,7 +70,7 @@ var guarantees = []Guarantee{
 	{Workload: "hanging-consumers"},
 	{Workload: "flood"},
 	// This workload declares classic queues, which are unavailable while their node is down.
-	{Workload: "declarations", Linearizable: true, ExplainedAlerts: []string{"QueueDown"}},
+	{Workload: "declarations", Linearizable: true, ExplainedAlerts: []string{"RabbitMQQueueDown"}},
 	{Workload: "many-queues", PerQueueLimits: true},
 }
 

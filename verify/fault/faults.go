@@ -64,30 +64,30 @@ const isolationHold = 40 * time.Second
 // and then any other alerts that may also fire. And adds another required alert, and Allowing adds alerts
 // that may fire. Soon, AfterRestart and the similar constants are deadlines.
 var (
-	nodeDown = checker.MustFire("NodeDown", checker.AfterRestart)
-	// ServerDown and ReplicasOffline fire if a partition lasts for more than two minutes. It can last that long
+	nodeDown = checker.MustFire("RabbitMQNodeDown", checker.AfterRestart)
+	// RabbitMQBackendServerDown and RabbitMQReplicaOffline fire if a partition lasts for more than two minutes. It can last that long
 	// with --duration, and on a slow machine.
-	partitioned = checker.MustFire("NodesSeparated", checker.Soon, "ServerDown", "ReplicasOffline")
+	partitioned = checker.MustFire("RabbitMQNetworkPartition", checker.Soon, "RabbitMQBackendServerDown", "RabbitMQReplicaOffline")
 	// A link that flaps or loses packets may be detected as a partition.
-	mayLookPartitioned = checker.MayFire("NodesSeparated")
+	mayLookPartitioned = checker.MayFire("RabbitMQNetworkPartition")
 	// A node that gets too little CPU time may appear dead to its peers.
-	mayLookDead = checker.MayFire("NodeDown", "NodesSeparated", "ServerDown")
+	mayLookDead = checker.MayFire("RabbitMQNodeDown", "RabbitMQNetworkPartition", "RabbitMQBackendServerDown")
 
-	noMajority = checker.MustFire("NoMajority", checker.Soon, "NodeDown", "QueueDown", "VirtualAddressDown").
-			And("NoServers", checker.Soon)
-	allNodesDown = noMajority.Allowing("QueueWithoutLeader")
-	majorityDown = noMajority.Allowing("NothingConfirmed", "ServerDown").
-			And("QueueWithoutLeader", checker.AfterTwoPolls)
-	majorityPaused = noMajority.Allowing("NothingConfirmed", "ServerDown", "QueueWithoutLeader")
+	noMajority = checker.MustFire("RabbitMQNoMajority", checker.Soon, "RabbitMQNodeDown", "RabbitMQQueueDown", "RabbitMQVirtualAddressDown").
+			And("RabbitMQNoBackendServers", checker.Soon)
+	allNodesDown = noMajority.Allowing("RabbitMQQueueWithoutLeader")
+	majorityDown = noMajority.Allowing("RabbitMQNoPublisherConfirms", "RabbitMQBackendServerDown").
+			And("RabbitMQQueueWithoutLeader", checker.AfterTwoPolls)
+	majorityPaused = noMajority.Allowing("RabbitMQNoPublisherConfirms", "RabbitMQBackendServerDown", "RabbitMQQueueWithoutLeader")
 
 	// A node whose disk fails either exits, or stays up without its queues until it is restarted.
 	// docs/storage.md lists the outcome of each fault.
 	badDisk = checker.AlertExpectation{
 		Must: []checker.RequiredAlert{
-			{Alert: "NodeDown", Alternatives: []string{"ServerDown"}, Within: checker.AfterRestart},
-			{Alert: "ReplicasOffline", Alternatives: []string{"NodeDown"}, Within: checker.AfterRestartPolled},
+			{Alert: "RabbitMQNodeDown", Alternatives: []string{"RabbitMQBackendServerDown"}, Within: checker.AfterRestart},
+			{Alert: "RabbitMQReplicaOffline", Alternatives: []string{"RabbitMQNodeDown"}, Within: checker.AfterRestartPolled},
 		},
-		May: []string{"VirtualHostDown", "RepairBudgetExhausted"},
+		May: []string{"RabbitMQVHostStopped", "RabbitMQRepairBudgetExhausted"},
 	}
 	// badDiskUnnoticed allows the alerts of badDisk, but requires none of them. The other nodes can continue
 	// without a node whose disk is slow, and a restarted node may not notice a flipped bit.
@@ -95,14 +95,14 @@ var (
 	badDiskUnnoticed = badDisk.Lenient()
 	// The other hosts see the nodes of the affected host as down. If the affected host is isolated but still
 	// up, and runs a Prometheus server, that server in turn sees the other hosts as down.
-	hostDown = nodeDown.Allowing("NodeDown", "NodesSeparated", "NoMajority", "LoadBalancerDown", "NoServers",
-		"VirtualAddressDown", "ServerDown", "NothingConfirmed", "QueueWithoutLeader", "PrometheusDown",
+	hostDown = nodeDown.Allowing("RabbitMQNodeDown", "RabbitMQNetworkPartition", "RabbitMQNoMajority", "RabbitMQLoadBalancerDown", "RabbitMQNoBackendServers",
+		"RabbitMQVirtualAddressDown", "RabbitMQBackendServerDown", "RabbitMQNoPublisherConfirms", "RabbitMQQueueWithoutLeader", "PrometheusDown",
 		"AlertmanagerDown")
 	// Which alerts fire depends on how soon the damage is repaired, so none is required.
-	damagedNode = checker.MayFire("NodeDown", "NodesSeparated", "ServerDown", "ReplicasOffline", "QueueDown",
-		"NothingConfirmed")
+	damagedNode = checker.MayFire("RabbitMQNodeDown", "RabbitMQNetworkPartition", "RabbitMQBackendServerDown", "RabbitMQReplicaOffline", "RabbitMQQueueDown",
+		"RabbitMQNoPublisherConfirms")
 	// The node and its replicas are missing until the node has rejoined with an empty data directory.
-	dataLost = checker.MayFire("NodeDown", "TooFewReplicas", "ReplicasOffline")
+	dataLost = checker.MayFire("RabbitMQNodeDown", "RabbitMQQueueUnderReplicated", "RabbitMQReplicaOffline")
 )
 
 // These are the values of Overlap.Group. Each names a resource that only one fault can use at a time.
@@ -146,7 +146,7 @@ var processFaults = []Fault{
 		Name:        "load-balancer-killed",
 		Description: "HAProxy is killed (SIGKILL). Clients that connect directly to the nodes keep working.",
 		Expect:      expectDirectClientsWork,
-		Alerts:      checker.MustFire("LoadBalancerDown", checker.Soon),
+		Alerts:      checker.MustFire("RabbitMQLoadBalancerDown", checker.Soon),
 		Overlap: Overlap{
 			Group: usesBalancer, Shortest: time.Second, Longest: 10 * time.Second,
 			WithoutRestart: "load-balancer-paused",
@@ -175,7 +175,7 @@ var processFaults = []Fault{
 		Description: "All processes of the leader are paused. Its connections stay open but unresponsive.",
 		Hold:        12 * time.Second,
 		Expect:      ExpectWithin(15*time.Second, 20*time.Second),
-		Alerts:      nodeDown.Allowing("NodesSeparated"),
+		Alerts:      nodeDown.Allowing("RabbitMQNetworkPartition"),
 		NoRepairs:   true,
 		Inject:      on(leader, pause),
 	},
@@ -217,8 +217,8 @@ var processFaults = []Fault{
 			"processes of its quorum queues every few seconds.",
 		Hold: 30 * time.Second,
 		// Queues briefly lose leaders and replicas, and some chaos events make one node flood another.
-		Alerts: checker.MayFire("QueueWithoutLeader", "ReplicasOffline", "NodesSeparated", "NothingConfirmed",
-			"ElectionsRepeat", "RepairBudgetExhausted"),
+		Alerts: checker.MayFire("RabbitMQQueueWithoutLeader", "RabbitMQReplicaOffline", "RabbitMQNetworkPartition", "RabbitMQNoPublisherConfirms",
+			"RabbitMQFrequentLeaderElections", "RabbitMQRepairBudgetExhausted"),
 		StaysHealthy: true,
 		Requires:     needsRaftChaos,
 	}.withChange(allNodes, raftChaos),
@@ -232,7 +232,7 @@ var networkFaults = []Fault{
 			"route around it.",
 		Hold:      15 * time.Second,
 		Expect:    ExpectWithin(20*time.Second, 30*time.Second),
-		Alerts:    partitioned.Allowing("NothingConfirmed"),
+		Alerts:    partitioned.Allowing("RabbitMQNoPublisherConfirms"),
 		NoRepairs: true,
 		Requires:  needsNodesAndTools(3),
 		Inject:    on(leader, isolate),
@@ -284,7 +284,7 @@ var networkFaults = []Fault{
 			"reach each other.",
 		Hold:         10 * time.Second,
 		Expect:       ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.AllNodes),
-		Alerts:       checker.MustFire("ServerDown", checker.AfterRestart),
+		Alerts:       checker.MustFire("RabbitMQBackendServerDown", checker.AfterRestart),
 		StaysHealthy: true,
 		NoRepairs:    true,
 		Requires:     needsNodesAndTools(2),
@@ -332,7 +332,7 @@ var resourceFaults = []Fault{
 		Description: "The leader exceeds its memory watermark, which blocks publishers in the whole cluster.",
 		Hold:        5 * time.Second,
 		Expect:      expectNoConfirms,
-		Alerts:      checker.MustFire("MemoryAlarm", checker.AtOnce, "NothingConfirmed"),
+		Alerts:      checker.MustFire("RabbitMQMemoryAlarm", checker.AtOnce, "RabbitMQNoPublisherConfirms"),
 		NoRepairs:   true,
 	}.withChange(leader, memoryAlarm),
 	Fault{
@@ -341,7 +341,7 @@ var resourceFaults = []Fault{
 			"cluster.",
 		Hold:      5 * time.Second,
 		Expect:    expectNoConfirms,
-		Alerts:    checker.MustFire("DiskAlarm", checker.AtOnce, "NothingConfirmed"),
+		Alerts:    checker.MustFire("RabbitMQDiskAlarm", checker.AtOnce, "RabbitMQNoPublisherConfirms"),
 		NoRepairs: true,
 	}.withChange(leader, diskAlarm),
 }
@@ -399,7 +399,7 @@ var overloadFaults = []Fault{
 		Description: "All processes of the leader are paused for two minutes, so its peers consider it down.",
 		Hold:        2 * time.Minute,
 		Expect:      ExpectWithin(15*time.Second, 20*time.Second),
-		Alerts:      nodeDown.Allowing("NodesSeparated", "ServerDown"),
+		Alerts:      nodeDown.Allowing("RabbitMQNetworkPartition", "RabbitMQBackendServerDown"),
 		NoRepairs:   true,
 		Inject:      on(leader, pause),
 	},
@@ -410,7 +410,7 @@ var overloadFaults = []Fault{
 		Expect:      ExpectWithin(15*time.Second, 20*time.Second),
 		// This fault pauses two of five nodes. An application's queue with three replicas may have two of them on
 		// those nodes, and then has no leader.
-		Alerts:    nodeDown.Allowing("NodesSeparated", "ServerDown", "QueueWithoutLeader"),
+		Alerts:    nodeDown.Allowing("RabbitMQNetworkPartition", "RabbitMQBackendServerDown", "RabbitMQQueueWithoutLeader"),
 		NoRepairs: true,
 		Requires:  needsNodes(5),
 		Inject:    on(minority, pause),
@@ -442,7 +442,7 @@ var overloadFaults = []Fault{
 		Hold:        20 * time.Second,
 		Expect:      checker.Expectation{Spares: checker.QueueNode},
 		// The node's agent reports the machine's real time, so the alerts do not see the fake clock.
-		Alerts:       checker.MayFire("NodeDown"),
+		Alerts:       checker.MayFire("RabbitMQNodeDown"),
 		StaysHealthy: true,
 		Requires:     needsFakeClock,
 	}.withChange(follower, clockJump.toNodeChange()),
@@ -452,7 +452,7 @@ var overloadFaults = []Fault{
 			"after.",
 		Hold:         30 * time.Second,
 		Expect:       checker.Expectation{Spares: checker.QueueNode},
-		Alerts:       checker.MayFire("NodeDown"),
+		Alerts:       checker.MayFire("RabbitMQNodeDown"),
 		StaysHealthy: true,
 		Requires:     needsFakeClock,
 	}.withChange(follower, clockDrift.toNodeChange()),
@@ -471,7 +471,7 @@ var overloadFaults = []Fault{
 		Name:         "everyone-starved",
 		Description:  "The container of each node is limited to a tenth of one CPU.",
 		Hold:         20 * time.Second,
-		Alerts:       mayLookDead.Allowing("NoServers", "NoMajority", "NothingConfirmed", "VirtualAddressDown"),
+		Alerts:       mayLookDead.Allowing("RabbitMQNoBackendServers", "RabbitMQNoMajority", "RabbitMQNoPublisherConfirms", "RabbitMQVirtualAddressDown"),
 		StaysHealthy: true,
 		NoRepairs:    true,
 		Inject:       on(allNodes, throttle),
@@ -480,7 +480,7 @@ var overloadFaults = []Fault{
 		Name:        "leader-out-of-memory",
 		Description: "The leader exceeds its container's memory limit, and the kernel kills it.",
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second).WithSlowOnset(), // see docs/outages.md
-		Alerts:      checker.MayFire("NodeDown", "MemoryAlarm"),
+		Alerts:      checker.MayFire("RabbitMQNodeDown", "RabbitMQMemoryAlarm"),
 		Requires:    needsMemoryLimit,
 		Inject:      on(leader, runOutOfMemory),
 	},
@@ -521,7 +521,7 @@ var overloadFaults = []Fault{
 		Name:         "bandwidth-limited",
 		Description:  "The bandwidth between any two nodes is limited to 256 KiB per second.",
 		Hold:         20 * time.Second,
-		Alerts:       mayLookPartitioned.Allowing("ServerDown", "NothingConfirmed"),
+		Alerts:       mayLookPartitioned.Allowing("RabbitMQBackendServerDown", "RabbitMQNoPublisherConfirms"),
 		StaysHealthy: true,
 		Requires:     needsNodesAndTools(2),
 		Inject:       limitBandwidth(256).inject,
@@ -533,7 +533,7 @@ var overloadFaults = []Fault{
 		Description: "HAProxy is paused. Its connections stay open but unresponsive.",
 		Hold:        12 * time.Second,
 		Expect:      expectDirectClientsWork,
-		Alerts:      checker.MustFire("LoadBalancerDown", checker.Soon),
+		Alerts:      checker.MustFire("RabbitMQLoadBalancerDown", checker.Soon),
 		Overlap:     Overlap{Group: usesBalancer, Shortest: time.Second, Longest: 10 * time.Second},
 		Inject:      on(loadBalancer, pause),
 	},
@@ -542,7 +542,7 @@ var overloadFaults = []Fault{
 		Description:  "HAProxy is limited to a tenth of one CPU.",
 		Hold:         12 * time.Second,
 		Expect:       expectDirectClientsWork,
-		Alerts:       checker.MayFire("LoadBalancerDown", "ServerDown"),
+		Alerts:       checker.MayFire("RabbitMQLoadBalancerDown", "RabbitMQBackendServerDown"),
 		StaysHealthy: true,
 		Inject:       on(loadBalancer, throttle),
 	},
@@ -551,7 +551,7 @@ var overloadFaults = []Fault{
 		Description:  "HAProxy reloads its configuration every two seconds.",
 		Hold:         20 * time.Second,
 		Expect:       expectDirectClientsWork,
-		Alerts:       checker.MayFire("LoadBalancerDown"),
+		Alerts:       checker.MayFire("RabbitMQLoadBalancerDown"),
 		StaysHealthy: true,
 		Overlap:      Overlap{Group: usesBalancer, Shortest: 5 * time.Second, Longest: 15 * time.Second},
 		Inject:       reloadLoadBalancer,
@@ -565,7 +565,7 @@ var damageFaults = []Fault{
 		Description: "The virtual host stops on a follower, as it does after repeated crashes, so that node " +
 			"refuses its clients.",
 		Expect: expectProcessRestarted,
-		Alerts: damagedNode.Allowing("VirtualHostDown"),
+		Alerts: damagedNode.Allowing("RabbitMQVHostStopped"),
 		Inject: crashVHost,
 		change: vhostCrashed,
 	},
@@ -583,7 +583,7 @@ var damageFaults = []Fault{
 		Name:        "all-replicas-crashed",
 		Description: "All replicas of the queue crash until RabbitMQ no longer restarts them.",
 		Expect:      expectProcessRestarted,
-		Alerts:      damagedNode.Allowing("QueueWithoutLeader"),
+		Alerts:      damagedNode.Allowing("RabbitMQQueueWithoutLeader"),
 		QuorumOnly:  true,
 		Inject:      crashReplicas(allNodes),
 		change:      replicaCrashed,
@@ -712,14 +712,14 @@ var storageFaults = []Fault{
 		Name:        "full-disk-freed",
 		Description: "The leader's disk is full until its Raft system has stopped, and is then freed.",
 		Expect:      expectNodeRestarted,
-		Alerts:      damagedNode.Allowing("DiskAlarm"),
+		Alerts:      damagedNode.Allowing("RabbitMQDiskAlarm"),
 		Inject:      on(leader, fillAndFreeDisks),
 	},
 	{
 		Name:        "all-full-disks-freed",
 		Description: "The disks of all nodes are full until their Raft systems have stopped, and are then freed.",
 		Expect:      expectNodeRestarted,
-		Alerts:      damagedNode.Allowing("DiskAlarm").Allowing(allNodesDown.Lenient().May...),
+		Alerts:      damagedNode.Allowing("RabbitMQDiskAlarm").Allowing(allNodesDown.Lenient().May...),
 		Inject:      on(allNodes, fillAndFreeDisks),
 	},
 	{
@@ -751,7 +751,7 @@ var storageFaults = []Fault{
 		Description: "The leader's disk fills up, and space is freed later.",
 		Hold:        15 * time.Second,
 		// A node checks its free disk space every ten seconds.
-		Alerts: checker.MustFire("DiskAlarm", checker.Soon, "NothingConfirmed").Allowing(badDiskUnnoticed.May...),
+		Alerts: checker.MustFire("RabbitMQDiskAlarm", checker.Soon, "RabbitMQNoPublisherConfirms").Allowing(badDiskUnnoticed.May...),
 		Inject: on(leader, damageDisks("filled the disk of %s",
 			impairDisk(disk.Command{Do: disk.Full}))),
 	},
@@ -793,7 +793,7 @@ var hostFaults = []Fault{
 		Description: "The host that has the virtual address loses power.",
 		Hold:        10 * time.Second,
 		Expect:      expectOnHosts(5*time.Second, 10*time.Second),
-		Alerts:      checker.MustFire("LoadBalancerDown", checker.Soon).Allowing(hostDown.May...),
+		Alerts:      checker.MustFire("RabbitMQLoadBalancerDown", checker.Soon).Allowing(hostDown.May...),
 		Requires:    needsVirtualAddress,
 		Inject:      powerOffVirtualAddressHost,
 	},

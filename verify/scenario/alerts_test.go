@@ -29,12 +29,12 @@ func TestFiredAlertsAreSplitAtGaps(t *testing.T) {
 		return points
 	}
 	fired := firedAlerts(model.Matrix{
-		{Metric: model.Metric{"alertname": "NodeDown"}, Values: samplesAt(20, 25, 30, 60, 65)},
-		{Metric: model.Metric{"alertname": "NoMajority"}, Values: samplesAt(22)},
+		{Metric: model.Metric{"alertname": "RabbitMQNodeDown"}, Values: samplesAt(20, 25, 30, 60, 65)},
+		{Metric: model.Metric{"alertname": "RabbitMQNoMajority"}, Values: samplesAt(22)},
 	}, started)
 	assert.Equal(t, []checker.FiredAlert{
-		firedBetween("NodeDown", 20*s, 30*s), firedBetween("NoMajority", 22*s, 22*s),
-		firedBetween("NodeDown", 60*s, 65*s),
+		firedBetween("RabbitMQNodeDown", 20*s, 30*s), firedBetween("RabbitMQNoMajority", 22*s, 22*s),
+		firedBetween("RabbitMQNodeDown", 60*s, 65*s),
 	}, fired)
 }
 
@@ -50,19 +50,19 @@ func TestFailingDiskRequiresNodeOrReplicaAlert(t *testing.T) {
 	check := func(fired ...checker.FiredAlert) ([]checker.AlertOutcome, []checker.Violation) {
 		return checker.CheckAlerts(h, fired, map[string]checker.AlertExpectation{f.Name: f.Alerts})
 	}
-	nodeDown := firedBetween("NodeDown", 140*s, 230*s)
-	serverDown := firedBetween("ServerDown", 140*s, 230*s)
+	nodeDown := firedBetween("RabbitMQNodeDown", 140*s, 230*s)
+	serverDown := firedBetween("RabbitMQBackendServerDown", 140*s, 230*s)
 	outcomes, violations := check(nodeDown)
 	assert.Empty(t, violations)
 	// The alert fired at 140 s, which is 130 s after the fault was injected.
 	assert.Equal(t, []checker.AlertOutcome{
-		{Fault: f.Name, Alert: "NodeDown", After: 130 * s, Fired: true, Within: checker.AfterRestart},
+		{Fault: f.Name, Alert: "RabbitMQNodeDown", After: 130 * s, Fired: true, Within: checker.AfterRestart},
 	}, outcomes, "an alert that satisfies two requirements is listed once")
-	_, violations = check(serverDown, firedBetween("ReplicasOffline", 160*s, 230*s))
+	_, violations = check(serverDown, firedBetween("RabbitMQReplicaOffline", 160*s, 230*s))
 	assert.Empty(t, violations)
 	_, violations = check(serverDown)
 	require.Len(t, violations, 1)
-	assert.Contains(t, violations[0].Text, "ReplicasOffline or NodeDown did not fire")
+	assert.Contains(t, violations[0].Text, "RabbitMQReplicaOffline or RabbitMQNodeDown did not fire")
 	h.Workload = "classic"
 	_, violations = check(serverDown)
 	assert.Empty(t, violations, "a classic queue has no replicas")

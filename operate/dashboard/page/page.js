@@ -83,7 +83,7 @@ function showAlerts(alerts) {
     details.append(
       htmlElement("summary", "", htmlElement("b", "", alert.name), alert.summary + " ",
         htmlElement("span", "tag", alert.state === "firing" ? `${alert.severity}, for ${age}` : `pending for ${age}`)),
-      htmlElement("p", "", alert.means), htmlElement("pre", "", (alert.fix || []).join("\n")));
+      htmlElement("p", "", alert.description), htmlElement("pre", "", (alert.fix || []).join("\n")));
     return htmlElement("div", `alert ${alert.severity} ${alert.state}`, details);
   }));
 }
@@ -149,9 +149,9 @@ updateSection("page", async () => {
 
   poll("alerts", async () => showAlerts(await fetchJSON("alerts")));
   poll("cluster", async () => {
-    const picture = await fetchJSON("picture");
-    problemCount = picture.problems.length;
-    showPicture(picture);
+    const diagram = await fetchJSON("diagram");
+    problemCount = diagram.problems.length;
+    showDiagram(diagram);
   });
   poll("numbers", async () => showKeyNumbers((await fetchJSON("series?dashboard=overview&minutes=5")).plots));
   setTimeout(poll, REFRESH_INTERVAL_MS, "plots", showPlots);

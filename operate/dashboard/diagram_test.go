@@ -10,7 +10,7 @@ import (
 	"warren/topology"
 )
 
-func TestPictureShowsConnections(t *testing.T) {
+func TestDiagramShowsConnections(t *testing.T) {
 	// node returns the status of a serving node that sees the given nodes as running.
 	node := func(name string, sees ...string) doctor.NodeStatus {
 		n := doctor.NodeStatus{
@@ -26,7 +26,7 @@ func TestPictureShowsConnections(t *testing.T) {
 		NodeOutput: topology.NodeOutput{Name: "rabbit3", NodeName: "rabbit@rabbit3"}, State: "exited",
 		Error: "exited",
 	}
-	picture := NewPicture(doctor.Status{
+	diagram := NewDiagram(doctor.Status{
 		Nodes: []doctor.NodeStatus{node("rabbit1", "rabbit1", "rabbit2"),
 			node("rabbit2", "rabbit1", "rabbit2"), exited},
 		LoadBalancers: []doctor.LoadBalancerStatus{{
@@ -38,13 +38,13 @@ func TestPictureShowsConnections(t *testing.T) {
 			},
 		}},
 	})
-	assert.Equal(t, Node{Name: "rabbit1", State: "serving", Good: true, Memory: 0.25,
-		Peers: []string{"rabbit2"}}, picture.Nodes[0])
-	assert.Equal(t, Node{Name: "rabbit3", State: "exited", Peers: []string{}}, picture.Nodes[2])
-	// The only HAProxy server shown is rabbit1. The picture omits rabbit3, which is down, and rabbit2, which
+	assert.Equal(t, Node{Name: "rabbit1", State: "serving", Healthy: true, Memory: 0.25,
+		Peers: []string{"rabbit2"}}, diagram.Nodes[0])
+	assert.Equal(t, Node{Name: "rabbit3", State: "exited", Peers: []string{}}, diagram.Nodes[2])
+	// The only HAProxy server shown is rabbit1. The diagram omits rabbit3, which is down, and rabbit2, which
 	// is listed only for the management UI. It also omits "rabbit1-minority", the backup entry that HAProxy
 	// uses while no node is part of a majority.
-	assert.Equal(t, []Balancer{{Name: "haproxy", State: "running", Good: true, Servers: []string{"rabbit1"}}},
-		picture.Balancers)
-	assert.NotEmpty(t, picture.Problems)
+	assert.Equal(t, []Balancer{{Name: "haproxy", State: "running", Healthy: true, Servers: []string{"rabbit1"}}},
+		diagram.Balancers)
+	assert.NotEmpty(t, diagram.Problems)
 }

@@ -7,27 +7,23 @@ import (
 	"warren/operate/doctor"
 )
 
-// Picture contains the data for the diagram of the cluster: its nodes, its load balancers, and the
+// Diagram contains the data for the diagram of the cluster: its nodes, its load balancers, and the
 // connections between them.
-type Picture struct {
+type Diagram struct {
 	Nodes     []Node     `json:"nodes"`
 	Balancers []Balancer `json:"balancers"`
-	// WorkingSidecars is the number of sidecars (keepalived and monitoring containers) that are working, and
-	// AllSidecars is the total number.
-	WorkingSidecars int `json:"helpers"`
-	AllSidecars     int `json:"allHelpers"`
 	// Problems lists the cluster's problems, as `warren status` prints them.
 	Problems []string `json:"problems"`
 }
 
-// Node is a node in the picture.
+// Node is a node in the diagram.
 type Node struct {
 	Name string `json:"name"`
 	Host string `json:"host,omitempty"`
 	// State is the result of [doctor.NodeStatus.Describe], such as "serving" or "memory alarm".
 	State string `json:"state"`
-	// Good is true if the node is serving clients normally.
-	Good bool `json:"good"`
+	// Healthy is true if the node is serving clients normally.
+	Healthy bool `json:"healthy"`
 	// Leaders is the number of queues that the node leads, and Connections is the number of client connections
 	// to the node.
 	Leaders     int `json:"leaders"`
@@ -38,26 +34,26 @@ type Node struct {
 	Peers []string `json:"peers"`
 }
 
-// Balancer is a load balancer in the picture.
+// Balancer is a load balancer in the diagram.
 type Balancer struct {
 	Name string `json:"name"`
 	Host string `json:"host,omitempty"`
 	// State is the state of the container, such as "running" or "exited".
 	State string `json:"state"`
-	// Good is true if the container is running and its statistics could be read.
-	Good bool `json:"good"`
+	// Healthy is true if the container is running and its statistics could be read.
+	Healthy bool `json:"healthy"`
 	// Servers lists the nodes that the load balancer sends AMQP clients to.
 	Servers []string `json:"servers"`
 }
 
-// NewPicture converts a status into a Picture.
-func NewPicture(status doctor.Status) Picture {
-	p := Picture{Nodes: []Node{}, Balancers: []Balancer{}, Problems: []string{}}
+// NewDiagram converts a status into a Diagram.
+func NewDiagram(status doctor.Status) Diagram {
+	p := Diagram{Nodes: []Node{}, Balancers: []Balancer{}, Problems: []string{}}
 	for _, n := range status.Nodes {
 		node := Node{
 			Name: n.Name, Host: n.Host, Leaders: n.Leaders, Connections: n.Connections, Peers: []string{},
 		}
-		node.State, node.Good = n.Describe()
+		node.State, node.Healthy = n.Describe()
 		if n.MemoryLimit > 0 {
 			node.Memory = float64(n.MemoryUsed) / float64(n.MemoryLimit)
 		}
@@ -70,7 +66,7 @@ func NewPicture(status doctor.Status) Picture {
 	}
 	for _, b := range status.LoadBalancers {
 		balancer := Balancer{
-			Name: balancerName(b), Host: b.Host, State: b.State, Good: b.State == "running" && b.Error == "",
+			Name: balancerName(b), Host: b.Host, State: b.State, Healthy: b.State == "running" && b.Error == "",
 			Servers: []string{},
 		}
 		for _, s := range b.Servers {
@@ -81,12 +77,6 @@ func NewPicture(status doctor.Status) Picture {
 			}
 		}
 		p.Balancers = append(p.Balancers, balancer)
-	}
-	for _, sidecar := range status.Sidecars {
-		p.AllSidecars++
-		if sidecar.OK() {
-			p.WorkingSidecars++
-		}
 	}
 	for _, problem := range status.Problems() {
 		p.Problems = append(p.Problems, problem.String())

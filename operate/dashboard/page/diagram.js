@@ -1,22 +1,22 @@
 "use strict";
 // Draws the diagram of the cluster: the hosts, their load balancers and nodes, and the connections between them.
 
-// showPicture renders the diagram, followed by the list of problems.
-function showPicture(picture) {
-  const { nodes, balancers, problems } = picture;
+// showDiagram renders the diagram, followed by the list of problems.
+function showDiagram(diagram) {
+  const { nodes, balancers, problems } = diagram;
   const boxes = new Map(); // The element of each node and load balancer.
   const box = (item, name, ...content) => {
-    const element = htmlElement("div", "box " + (item.good ? "good" : "bad"), htmlElement("b", "", name), ...content);
+    const element = htmlElement("div", "box " + (item.healthy ? "good" : "bad"), htmlElement("b", "", name), ...content);
     boxes.set(item, element);
     return element;
   };
   const balancerBox = balancer => {
     const name = balancer.name.replace("-" + balancer.host, ""); // The surrounding section names the host.
-    const state = balancer.good ? `${balancer.servers.length} of ${nodes.length} nodes` : balancer.state;
+    const state = balancer.healthy ? `${balancer.servers.length} of ${nodes.length} nodes` : balancer.state;
     return box(balancer, name, htmlElement("span", "", state));
   };
   const nodeBox = node => {
-    const load = node.good ? [`leaders: ${node.leaders}`, `connections: ${node.connections}`] : [];
+    const load = node.healthy ? [`leaders: ${node.leaders}`, `connections: ${node.connections}`] : [];
     const memory = htmlElement("div", "memory", htmlElement("i"));
     memory.title = `memory: ${Math.round(node.memory * 100)}% of its limit`;
     memory.firstChild.style.width = Math.min(1, node.memory) * 100 + "%";
@@ -29,9 +29,9 @@ function showPicture(picture) {
 
   const hosts = [...new Set([...nodes, ...balancers].map(item => item.host))];
   const map = htmlElement("div", "", svgElement("svg", { "aria-hidden": "true" }), ...hosts.map(hostSection));
-  byId("picture").replaceChildren(map, ...(problems.length ? [problemList(problems)] : []));
+  byId("diagram").replaceChildren(map, ...(problems.length ? [problemList(problems)] : []));
 
-  const arrange = () => drawConnections(map, picture, boxes);
+  const arrange = () => drawConnections(map, diagram, boxes);
   arrange();
   onresize = arrange;
 }
@@ -72,7 +72,7 @@ function drawConnections(map, { nodes, balancers }, boxes) {
       const from = anchor(balancer, true);
       const to = anchor(node, false);
       const middle = (from[1] + to[1]) / 2;
-      const good = balancer.good && balancer.servers.includes(node.name);
+      const good = balancer.healthy && balancer.servers.includes(node.name);
       lines.push(curve("route", good, from, [from[0], middle], [to[0], middle], to));
     }
   }

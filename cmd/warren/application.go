@@ -8,44 +8,7 @@ import (
 
 	"warren/definitions"
 	"warren/definitions/live"
-	"warren/internal/project"
-	"warren/topology"
 )
-
-// definitionsFiles returns the paths of the stack's definitions files, which are listed in the
-// warren:application setting and declare queues, users and policies. The paths are resolved against the
-// project directory, or against the working directory if there is no project.
-func definitionsFiles(outputs topology.Outputs) []string {
-	dir, err := project.Find(".")
-	if err != nil {
-		dir = "."
-	}
-	var files []string
-	for _, file := range outputs.Application {
-		files = append(files, filepath.Join(dir, file))
-	}
-	return files
-}
-
-// checkPrune returns an error unless files, the definitions files given to the command, includes all of
-// stackFiles, the files in warren:application. Pruning with an incomplete list would remove everything that
-// the missing files declare.
-func checkPrune(files, stackFiles []string) error {
-	passed := map[string]bool{}
-	for _, file := range files {
-		if path, err := filepath.Abs(file); err == nil {
-			passed[path] = true
-		}
-	}
-	for _, file := range stackFiles {
-		path, err := filepath.Abs(file)
-		if err != nil || !passed[path] {
-			return fmt.Errorf("--prune would remove everything that %s declares: pass that file too, or omit --prune",
-				shortestPath(file))
-		}
-	}
-	return nil
-}
 
 // readApplication reads definitions files and validates them for the cluster with the given state. An
 // "application" is the set of users, queues, policies and other definitions in those files.

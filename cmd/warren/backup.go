@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"time"
 
@@ -14,62 +13,33 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/infra/deploy"
-	"warren/internal/engine"
 	"warren/internal/english"
 	"warren/internal/progress"
 	"warren/internal/project"
 	"warren/internal/terminal"
 	"warren/operate/backup"
-	"warren/operate/cluster"
 	"warren/topology"
 )
 
 // archiveFlags contains the flags shared by the commands that write or read an archive.
 type archiveFlags struct {
-	// keyPath is the file with the archive's private key (--key). image is the RabbitMQ image with which to
-	// open the archive's data (--image).
-	keyPath, image string
-	// recipients contains the age public keys to encrypt to, instead of the key in the key file.
-	recipients []string
-	// yes skips confirmation prompts. changeKey allows the stack's backup key to be replaced.
-	yes, changeKey bool
+	key backup.KeyOptions
+	// image is the RabbitMQ image with which to open the archive's data.
+	image string
+	// yes skips confirmation prompts.
+	yes bool
 }
 
 // addKeyFlag adds the --key flag. Each command adds the other flags that it needs itself.
 func (f *archiveFlags) addKeyFlag(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.keyPath, "key", "",
+	cmd.Flags().StringVar(&f.key.File, "key", "",
 		"`FILE` with the backup's private key, in the format of the age encryption tool "+
 			"(default ~/.warren/backup.key)")
 }
 
-// withArchive opens and verifies an archive, and passes it to use. The name "-" means standard input.
-func (f *archiveFlags) withArchive(cmd *cobra.Command, name string, use func(*backup.Archive) error) error {
-	if name == "-" {
-		return f.withArchiveFrom(cmd, name, cmd.InOrStdin(), use)
-	}
-	file, err := backup.OpenFile(name)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	return f.withArchiveFrom(cmd, name, file, use)
-}
-
-// withArchiveFrom is like withArchive, for a file that is already open.
-func (f *archiveFlags) withArchiveFrom(
-	cmd *cobra.Command, name string, from io.Reader, use func(*backup.Archive) error,
-) error {
-	identities, err := f.identities()
-	if err != nil {
-		return err
-	}
-	cmd.PrintErrln("Verifying the archive.")
-	archive, err := backup.Open(cmd.Context(), from, identities...)
-	if err != nil {
-		return fmt.Errorf("%s: %w", name, err)
-	}
-	defer archive.Close()
-	return use(archive)
+// openOptions returns the options for reading an archive.
+func (f *archiveFlags) openOptions(cmd *cobra.Command) backup.OpenOptions {
+	return backup.OpenOptions{Key: f.key, Stdin: cmd.InOrStdin(), Progress: progress.To(cmd.ErrOrStderr())}
 }
 
 // confirm prints text and asks the operator whether to continue. It returns an error unless the operator
@@ -144,28 +114,19 @@ instead, the command needs the running cluster, and checks that cluster's newest
   warren backup --check prod.warren --key backup.key`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			name := flags.destination(args[0])
-			canKeep := flags.keep > 0 && !flags.check && !flags.partial && isDirectory(name)
-			if cmd.Flags().Changed("keep") && !canKeep {
-				return errors.New("--keep needs a positive number and a directory, and cannot be combined with " +
-					"--check or --partial")
+			if cmd.Flags().Changed("keep") && (flags.keep <= 0 || flags.check) {
+				return errors.New("--keep needs a positive number, and cannot be combined with --check")
 			}
 			if flags.check {
 				return opts.checkBackup(cmd, args[0], flags)
 			}
-			if name == "-" && terminal.Is(cmd.OutOrStdout()) {
-				return errors.New("an archive cannot be written to a terminal: specify a file, or pipe the output to " +
-					"another command")
-			}
-			return opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
-				return opts.writeBackup(cmd, c, name, flags)
-			})(cmd, args)
+			return opts.writeBackup(cmd, args[0], flags)
 		},
 	}
 	flags.addKeyFlag(cmd)
-	cmd.Flags().StringArrayVar(&flags.recipients, "recipient", nil,
+	cmd.Flags().StringArrayVar(&flags.key.Recipients, "recipient", nil,
 		"encrypt to this age `PUBLIC-KEY` instead of the key in --key (repeatable)")
-	cmd.Flags().BoolVar(&flags.changeKey, "change-key", false,
+	cmd.Flags().BoolVar(&flags.key.Change, "change-key", false,
 		"replace the stack's backup key with the key from --key or --recipient")
 	cmd.Flags().BoolVar(&flags.partial, "partial", false, "accept an archive that is missing durable queues")
 	cmd.Flags().DurationVar(&flags.alertAfter, "alert-after", 26*time.Hour,
@@ -181,30 +142,17 @@ instead, the command needs the running cluster, and checks that cluster's newest
 	return cmd
 }
 
-// destination returns the name to write a backup to, given the command's argument.
-func (f backupFlags) destination(name string) string {
-	switch name {
-	case "-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1":
-		return "-" // Under any other name, the summary would be printed into the archive.
-	}
-	// Like a trailing slash, --keep shows that the user means a directory, which may then be a symbolic link.
-	if info, err := os.Stat(name); f.keep > 0 && err == nil && info.IsDir() && !isDirectory(name) {
-		return name + "/"
-	}
-	return name
-}
-
 // checkBackup checks an archive, or the newest archive in a directory. If --alert-after is given, it
 // records the successful check in the cluster.
 func (o *options) checkBackup(cmd *cobra.Command, name string, flags backupFlags) error {
 	began := time.Now()
-	check := func(a *backup.Archive) error { return o.checkArchive(cmd, a, flags) }
-	var err error
-	if isDirectory(name) {
-		err = o.withNewestArchive(cmd, name, flags, check)
-	} else {
-		err = flags.withArchive(cmd, name, check)
+	a, err := o.openArchive(cmd, name, flags.openOptions(cmd))
+	if err != nil {
+		return err
 	}
+	defer a.Close()
+	describeArchive(cmd.ErrOrStderr(), a)
+	err = a.Rehearse(cmd.Context(), flags.partial, o.restoreOptions(cmd, flags.image))
 	if err != nil || !cmd.Flags().Changed("alert-after") {
 		return err
 	}
@@ -216,49 +164,19 @@ func (o *options) checkBackup(cmd *cobra.Command, name string, flags backupFlags
 	return c.RecordTask(cmd.Context(), topology.TaskBackupCheck, began, flags.alertAfter)
 }
 
-// isDirectory reports whether name refers to a directory. A name with a trailing slash always does, so that
-// the path of a missing directory is not used as the name of an archive. A symbolic link needs that slash,
-// because someone else may have put the link in the place of an archive. The name "-" is never a directory.
-func isDirectory(name string) bool {
-	info, err := os.Lstat(name)
-	return strings.HasSuffix(name, "/") || err == nil && info.IsDir() && name != "-"
-}
-
-// withNewestArchive opens and verifies the cluster's newest archive in a directory, and passes it to use.
-func (o *options) withNewestArchive(
-	cmd *cobra.Command, path string, flags backupFlags, use func(*backup.Archive) error,
-) error {
-	const advice = "To check an archive without its cluster, name its file instead of the directory"
+// openArchive opens an archive, or the cluster's newest archive if name is a directory.
+func (o *options) openArchive(
+	cmd *cobra.Command, name string, openOptions backup.OpenOptions,
+) (*backup.Archive, error) {
+	if !backup.IsDirectory(name) {
+		return backup.Open(cmd.Context(), name, openOptions)
+	}
 	c, err := o.open(cmd.Context())
 	if err != nil {
-		return fmt.Errorf("%w\n%s", err, advice)
+		return nil, fmt.Errorf("%w\n%s", err, backup.NoClusterAdvice)
 	}
 	defer c.Close()
-	directory, err := backup.OpenDirectory(cmd.Context(), c, path)
-	if err != nil {
-		return fmt.Errorf("%w\n%s", err, advice)
-	}
-	defer directory.Close()
-	file, err := directory.OpenNewest(cmd.Context(), time.Now())
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	cmd.PrintErrf("Checking %s.\n", file.Name())
-	return flags.withArchiveFrom(cmd, file.Name(), file, use)
-}
-
-// checkArchive performs a test restore of an archive. It fails for a partial backup unless --partial is
-// given.
-func (o *options) checkArchive(cmd *cobra.Command, a *backup.Archive, flags backupFlags) error {
-	describeArchive(cmd.ErrOrStderr(), a)
-	if err := o.rehearse(cmd, a, flags.image); err != nil {
-		return err
-	}
-	if err := a.CheckComplete(); err != nil && !flags.partial {
-		return fmt.Errorf("%w. To accept that, add --partial", err)
-	}
-	return nil
+	return backup.OpenNewest(cmd.Context(), c, name, openOptions)
 }
 
 // describeArchive prints whether an archive is signed, which stack and nodes it was taken from, and the
@@ -285,11 +203,12 @@ func printField(out io.Writer, label string, values ...string) {
 	}
 }
 
-// archiveOptions returns the options for writing an archive of the stack, except for the key.
-func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
+// archiveOptions returns the options for writing an archive of the stack.
+func (o *options) archiveOptions(cmd *cobra.Command, flags archiveFlags) backup.Options {
 	return backup.Options{
+		Key:      flags.key,
 		Progress: progress.To(cmd.ErrOrStderr()),
-		Confirm:  func(text string) error { return confirm(cmd, yes, text) },
+		Confirm:  func(text string) error { return confirm(cmd, flags.yes, text) },
 		// Stack returns the stack's files to include in the archive, and descriptions of anything that is
 		// omitted.
 		Stack: func(ctx context.Context) (map[string][]byte, []string, error) {
@@ -306,59 +225,33 @@ func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 }
 
 // writeBackup backs up the cluster to a file, to a directory, or to standard output if name is "-".
-func (o *options) writeBackup(cmd *cobra.Command, c *cluster.Cluster, name string, flags backupFlags) error {
-	saveOptions := o.archiveOptions(cmd, flags.yes)
-	saveOptions.Partial = flags.partial
-	saveOptions.Key = func(current backup.Key) (backup.Key, error) {
-		return flags.backupKey(cmd.ErrOrStderr(), current, name)
-	}
-	var m backup.Manifest
-	write := func(to io.Writer) (err error) {
-		m, err = backup.Save(cmd.Context(), c, to, saveOptions)
-		return err
-	}
-	var err error
+func (o *options) writeBackup(cmd *cobra.Command, name string, flags backupFlags) error {
 	out := cmd.OutOrStdout()
-	var directory *backup.Directory
-	switch {
-	case name == "-":
-		err = write(out)
+	saveOptions := backup.SaveOptions{
+		Options: o.archiveOptions(cmd, flags.archiveFlags),
+		Path:    name, Stdout: out, Keep: flags.keep, AlertAfter: flags.alertAfter,
+	}
+	saveOptions.Partial = flags.partial
+	if saveOptions.ToStdout() {
+		if terminal.Is(out) {
+			return errors.New("an archive cannot be written to a terminal: specify a file, or pipe the output to " +
+				"another command")
+		}
 		// Standard output carries the archive, so print the summary to standard error.
 		out = cmd.ErrOrStderr()
-	case isDirectory(name):
-		directory, err = backup.OpenDirectory(cmd.Context(), c, name)
-		if err != nil {
-			break
-		}
-		defer directory.Close()
-		name, err = directory.Add(func(to io.Writer) (backup.Manifest, error) {
-			err := write(to)
-			return m, err
+	}
+	saveOptions.PrintManifest = func(m backup.Manifest) error {
+		return o.print(out, m, func() error {
+			printManifest(out, m)
+			return nil
 		})
-		if err == nil {
-			cmd.PrintErrf("Wrote %s.\n", directory.Path(name))
-		}
-	default:
-		err = backup.WriteFile(name, write)
 	}
+	c, err := o.open(cmd.Context())
 	if err != nil {
-		return fmt.Errorf("no archive was created: %w", err)
+		return err
 	}
-	printErr := o.print(out, m, func() error {
-		printManifest(out, m)
-		return nil
-	})
-	// Delete old archives before the backup is recorded as successful, so that a failure to delete them leads
-	// to an alert.
-	if directory != nil && flags.keep > 0 {
-		if err := directory.Prune(cmd.Context(), name, flags.keep, saveOptions.Progress); err != nil {
-			return fmt.Errorf("the archive was written, but older ones cannot be deleted: %w", err)
-		}
-	}
-	if err := backup.Finalize(cmd.Context(), c, m, flags.alertAfter); err != nil {
-		return fmt.Errorf("the archive is complete, but a later step failed: %w", err)
-	}
-	return printErr
+	defer c.Close()
+	return backup.Save(cmd.Context(), c, saveOptions)
 }
 
 // printManifest prints a summary of what an archive contains and what it omits.
@@ -373,18 +266,4 @@ func printManifest(out io.Writer, m backup.Manifest) {
 	for _, omission := range m.Omissions {
 		fmt.Fprintf(out, "  %s\n", terminal.Escape(omission))
 	}
-}
-
-// rehearse performs a test restore on this machine's Docker engine, and prints the report.
-func (o *options) rehearse(cmd *cobra.Command, a *backup.Archive, image string) error {
-	docker, err := engine.Connect(topology.Host{})
-	if err != nil {
-		return err
-	}
-	defer docker.Close()
-	report, err := a.Rehearse(cmd.Context(), docker, image, progress.To(cmd.ErrOrStderr()))
-	if err != nil {
-		return err
-	}
-	return o.printReport(cmd.OutOrStdout(), report)
 }

@@ -11,7 +11,6 @@ import (
 	"warren/definitions"
 	"warren/definitions/live"
 	"warren/operate/cluster"
-	"warren/topology"
 )
 
 // errDrift is returned by `warren declare --check` if the cluster differs from the definitions files.
@@ -67,21 +66,8 @@ only removes items that an earlier version of the files declared.`,
 
 func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareFlags, files []string) error {
 	if len(files) == 0 {
-		files = definitionsFiles(c.Outputs())
+		files = live.StackFiles(c.Outputs())
 	}
-	if flags.prune {
-		// Definitions that the Pulumi program declares itself are in none of the files, so they would look as if
-		// they had been deleted.
-		if c.Outputs().InlineDefinitions {
-			return fmt.Errorf("--prune would remove the items that the Pulumi program defines: run `%s=1 pulumi "+
-				"up` instead",
-				topology.PruneVariable)
-		}
-		if err := checkPrune(files, definitionsFiles(c.Outputs())); err != nil {
-			return err
-		}
-	}
-
 	state, err := live.Read(cmd.Context(), c)
 	if err != nil {
 		return err
@@ -105,6 +91,7 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 	}
 	results, err := state.Apply(cmd.Context(), desired, live.Options{
 		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers, Trial: newTrial(cmd, c),
+		Files: files,
 	})
 	// Apply can fail halfway, so its results are printed and checked even after an error.
 	printErr := o.printResults(cmd.OutOrStdout(), results)

@@ -101,7 +101,7 @@ func (o *options) importDefinitions(
 	if err != nil {
 		return err
 	}
-	stackFiles := definitionsFiles(c.Outputs())
+	stackFiles := live.StackFiles(c.Outputs())
 	existing, err := readApplication(liveState, stackFiles)
 	if err != nil {
 		return err

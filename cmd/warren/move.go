@@ -86,7 +86,7 @@ func (o *options) moveQueue(cmd *cobra.Command, c *cluster.Cluster, flags moveFl
 		move.New = &queue
 	} else {
 		// If the new queue does not exist yet but is in the definitions files, it is declared from them.
-		move.New, err = missingQueue(state, move.ID(to), definitionsFiles(c.Outputs()))
+		move.New, err = missingQueue(state, move.ID(to), live.StackFiles(c.Outputs()))
 		if err != nil {
 			return err
 		}

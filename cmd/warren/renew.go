@@ -1,8 +1,6 @@
 package main
 
 import (
-	"cmp"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -14,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/infra/deploy"
-	"warren/internal/project"
+	"warren/internal/progress"
 	"warren/operate/cluster"
 	"warren/operate/renew"
 	"warren/topology"
@@ -27,7 +25,7 @@ const certbotDirectoryVariable = "RENEWED_LINEAGE"
 
 // renewFlags contains the flags of `warren renew`.
 type renewFlags struct {
-	// certificateFile and keyFileOrDefault are the paths of a new certificate and its private key.
+	// certificateFile and keyFile are the paths of a new certificate and its private key.
 	certificateFile, keyFile string
 	// alertAfter is how long after this renewal an alert fires, unless another renewal has succeeded by then.
 	alertAfter time.Duration
@@ -51,9 +49,6 @@ hook, it finds the certificate through the ` + certbotDirectoryVariable + ` envi
   warren renew --certificate fullchain.pem --key privkey.pem`,
 		Args: cobra.NoArgs,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
-			if !c.Outputs().HasTLS() {
-				return fmt.Errorf("stack %s does not use TLS, so it has no certificates to renew", c.Stack())
-			}
 			start := time.Now()
 			renewal, err := flags.prepare(cmd, opts.stack, c.Outputs())
 			if err != nil {
@@ -81,71 +76,19 @@ hook, it finds the certificate through the ` + certbotDirectoryVariable + ` envi
 	return cmd
 }
 
-// prepare returns a Renewal with the CA that Warren generated for the stack and the user's own certificate,
-// as far as they exist. Throughout this file, an "own certificate" is one that the user supplies instead of
-// having Warren's CA issue it. If a new one was passed, prepare validates it and stores it in the stack's
-// configuration.
+// prepare reads the new certificate, if one was passed, and prepares the renewal of the project's stack.
 func (f renewFlags) prepare(
 	cmd *cobra.Command, stack string, outputs topology.Outputs,
 ) (renew.Renewal, error) {
-	ctx := cmd.Context()
 	newPair, err := f.read(cmd.InOrStdin())
 	if err != nil {
 		return renew.Renewal{}, err
 	}
-	s, err := deploy.Open(ctx, ".", stack, deploy.Options{Stderr: cmd.ErrOrStderr()})
+	s, err := deploy.Open(cmd.Context(), ".", stack, deploy.Options{Stderr: cmd.ErrOrStderr()})
 	if err != nil {
 		return renew.Renewal{}, err
 	}
-	authority, err := s.Authority(ctx)
-	if err != nil {
-		return renew.Renewal{}, err
-	}
-	if authority != nil {
-		authority.Lifetime = cmp.Or(outputs.TLSLifetime.Value(), certificate.Lifetime)
-	}
-
-	renewal := renew.Renewal{Authority: authority}
-	usesOwnCertificate := authority == nil || authority.Certificate != outputs.CACertificate
-	check := func(pair certificate.Pair) error {
-		own := certificate.Custom{Certificate: pair.Chain, Key: pair.Key, Authority: outputs.CACertificate}
-		return own.Check(outputs.TLSNames, time.Now()).Err()
-	}
-	switch {
-	case newPair != (certificate.Pair{}) && !usesOwnCertificate:
-		return renewal, errors.New("the stack uses its own CA. To move to your own certificate, set " +
-			"warren:tlsCertificate, warren:tlsKey and warren:tlsCaCertificate, and run `warren up`")
-	case newPair != (certificate.Pair{}):
-		if err := check(newPair); err != nil {
-			return renewal, err
-		}
-		if err := s.SetOperatorCertificate(ctx, newPair); err != nil {
-			return renewal, err
-		}
-		cmd.PrintErrf("Stored the certificate in %s. Commit that file, or a deployment from another checkout "+
-			"will reinstall the old certificate.\n", project.StackFile(stack))
-		renewal.Own = newPair
-		renewal.Force = true
-	// In the next case, no new certificate was passed. Install the stored one again, because an earlier run
-	// may have stored it without reaching every host.
-	case usesOwnCertificate:
-		stored, err := s.OperatorCertificate(ctx)
-		if err != nil {
-			return renewal, err
-		}
-		_, pairErr := tls.X509KeyPair([]byte(stored.Chain), []byte(stored.Key))
-		if pairErr != nil && stored.Key != "" {
-			return renewal, fmt.Errorf("the certificate and the key in %s do not match, which can happen after an "+
-				"interrupted renewal: pass them again with --certificate and --key", project.StackFile(stack))
-		}
-		if err := check(stored); err != nil {
-			cmd.PrintErrf("The certificate in %s is not valid for the deployed stack, so it was not installed: %v\n",
-				project.StackFile(stack), err)
-			break
-		}
-		renewal.Own = stored
-	}
-	return renewal, nil
+	return renew.Prepare(cmd.Context(), outputs, s, newPair, progress.To(cmd.ErrOrStderr()))
 }
 
 // read returns the certificate and key from the files given by the flags or by certbot. The result is empty

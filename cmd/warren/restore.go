@@ -1,21 +1,16 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"strings"
-	"time"
 
-	"filippo.io/age"
 	"github.com/spf13/cobra"
 
 	"warren/definitions/live"
 	"warren/infra/deploy"
-	"warren/internal/plan"
 	"warren/internal/progress"
-	"warren/internal/project"
 	"warren/internal/terminal"
 	"warren/operate/backup"
 	"warren/operate/cluster"
@@ -74,23 +69,29 @@ else random passwords.`,
 
   # Declare exported definitions in an empty cluster
   warren restore definitions.yaml`,
-		Args: cobra.MatchAll(cobra.MinimumNArgs(1), checkArchiveIsAlone),
+		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, files []string) error {
-			isDefinitions := len(files) > 1 || len(flags.queues) == 0 && !isArchive(files[0])
-			if isDefinitions && flags.state {
-				return fmt.Errorf("--state needs one archive from `warren backup`, which %s is not",
+			isDefinitions, err := backup.AreDefinitions(files)
+			if err != nil {
+				return err
+			}
+			if isDefinitions && (flags.state || len(flags.queues) > 0) {
+				return fmt.Errorf("--state and --queue need one archive from `warren backup`, which %s is not",
 					strings.Join(files, " "))
 			}
 			if isDefinitions {
 				return opts.withCluster(opts.restoreDefinitions)(cmd, files)
 			}
-			return flags.withArchive(cmd, files[0], func(a *backup.Archive) error {
-				describeArchive(cmd.ErrOrStderr(), a)
-				if len(flags.queues) > 0 {
-					return opts.restoreQueues(cmd, a, flags)
-				}
-				return opts.restoreStack(cmd, a, flags)
-			})
+			a, err := backup.Open(cmd.Context(), files[0], flags.openOptions(cmd))
+			if err != nil {
+				return err
+			}
+			defer a.Close()
+			describeArchive(cmd.ErrOrStderr(), a)
+			if len(flags.queues) > 0 {
+				return opts.restoreQueues(cmd, a, flags)
+			}
+			return opts.restoreStack(cmd, a, flags)
 		},
 	}
 	flags.addKeyFlag(cmd)
@@ -140,55 +141,14 @@ func unpackProject(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) er
 	printField(cmd.ErrOrStderr(), "Hosts", engines...)
 	printField(cmd.ErrOrStderr(), "Files", unpackPlan.Files...)
 
-	// A signature does not excuse settings that can run commands on this machine, because every administrator
-	// of the cluster can sign an archive.
-	hasUnsignedRisks := len(unpackPlan.Risks) > 0 && !a.Signed
-	if hasUnsignedRisks || unpackPlan.RunsCommands {
-		if err := flags.confirmTrust(cmd, unpackPlan.Risks...); err != nil {
-			return err
-		}
-	}
-	if err := unpackPlan.Write(); err != nil {
+	confirmTrust := func(risks []string) error { return flags.confirmTrust(cmd, risks...) }
+	if err := unpackPlan.Write(a.Signed, confirmTrust); err != nil {
 		return err
 	}
 	if len(unpackPlan.Files) > 0 {
 		cmd.PrintErrf("Wrote %s.\n", strings.Join(unpackPlan.Files, ", "))
 	}
 	return nil
-}
-
-// checkArchiveIsAlone refuses several files if one is named like an archive. Several files are read as
-// definitions, which someone could have planted where a pattern such as *.warren finds them.
-func checkArchiveIsAlone(_ *cobra.Command, files []string) error {
-	for _, name := range files {
-		if len(files) > 1 && strings.HasSuffix(name, backup.Extension) {
-			return fmt.Errorf("the archive %q cannot be restored together with other files: name one archive", name)
-		}
-	}
-	return nil
-}
-
-// isArchive reports whether the named file is an archive rather than a definitions file.
-func isArchive(name string) bool {
-	// Definitions are not signed, so they must not be accepted from someone who has replaced an archive.
-	if strings.HasSuffix(name, backup.Extension) {
-		return true
-	}
-	info, err := os.Stat(name)
-	if err != nil {
-		return name == "-"
-	}
-	if !info.Mode().IsRegular() {
-		return true // A pipe cannot be read twice, so it is assumed to be an archive.
-	}
-	file, err := os.Open(name)
-	if err != nil {
-		return false
-	}
-	defer file.Close()
-	// A read error is reported later, when the whole file is read.
-	beginning, _ := io.ReadAll(io.LimitReader(file, 4096))
-	return backup.IsArchive(beginning)
 }
 
 // openForRestore opens a stack of the project in the working directory. lost confirms that the cluster in
@@ -202,9 +162,9 @@ func openForRestore(cmd *cobra.Command, stack string, lost bool) (*deploy.Stack,
 // restoreStack writes the project files that are missing, and restores the whole stack from the archive.
 func (o *options) restoreStack(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
 	// An archive only has the short name, so the organization comes from --stack or from the selection.
-	if project.ShortName(o.stack) != a.Stack {
+	if err := a.CheckStack(o.stack); err != nil {
 		if cmd.Flags().Changed("stack") {
-			return fmt.Errorf("the archive belongs to stack %s, and can only be restored under that name", a.Stack)
+			return err
 		}
 		o.stack = a.Stack
 	}
@@ -221,33 +181,21 @@ func (o *options) restoreStack(cmd *cobra.Command, a *backup.Archive, flags rest
 		return err
 	}
 	defer target.Close()
-	if flags.state {
-		return restoreState(cmd, a, target)
+	if !flags.state {
+		return a.RestoreStack(cmd.Context(), target, o.restoreOptions(cmd, ""))
 	}
-	return a.RestoreStack(cmd.Context(), target, o.restoreOptions(cmd))
-}
-
-// restoreState runs `warren restore --state`.
-func restoreState(cmd *cobra.Command, a *backup.Archive, target *deploy.RestoreTarget) error {
-	differences, err := target.RestoreState(cmd.Context(), a.StackFiles())
-	if err != nil {
+	if err := target.RestoreState(cmd.Context(), a.StackFiles()); err != nil {
 		return err
 	}
-	out := cmd.OutOrStdout()
-	fmt.Fprintf(out, "The state of stack %s is restored. The cluster was not changed.\n", a.Stack)
-	if differences != "" {
-		fmt.Fprintf(out, "\nWarning: the project's files do not match the cluster: %s\n\nIf settings, passwords "+
-			"or definitions have changed since the backup, do not run `warren up` yet, because it would undo those "+
-			"changes. Enter them again, and repeat this command. Until then, the stack outputs may be out of date.\n",
-			strings.TrimSpace(differences))
-	}
+	fmt.Fprintf(cmd.OutOrStdout(), "The state of stack %s is restored. The cluster was not changed.\n", a.Stack)
 	return nil
 }
 
-func (o *options) restoreOptions(cmd *cobra.Command) backup.RestoreOptions {
+func (o *options) restoreOptions(cmd *cobra.Command, image string) backup.RestoreOptions {
 	return backup.RestoreOptions{
 		Stack:     o.stack,
 		Component: o.cluster,
+		Image:     image,
 		Printer:   restorePrinter{cmd: cmd, opts: o},
 		Progress:  progress.To(cmd.ErrOrStderr()),
 	}
@@ -272,38 +220,14 @@ func (p restorePrinter) PrintAddresses(stack string, outputs topology.Outputs) e
 
 // restoreQueues adds the saved messages of the queues named by --queue to the running cluster.
 func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
-	if !a.Signed {
-		risk := "It is not signed, and its queues and messages would be added to the running cluster."
-		if err := flags.confirmTrust(cmd, risk); err != nil {
-			return err
-		}
-	}
 	c, err := o.open(cmd.Context())
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	var ids []plan.QueueID
-	for _, name := range flags.queues {
-		ids = append(ids, plan.QueueID{VHost: flags.vhost, Name: name})
-	}
-	declareMissingQueues := func() error {
-		state, err := live.ReadDefinitions(cmd.Context(), c)
-		if err != nil {
-			return err
-		}
-		created, err := state.RestoreQueues(cmd.Context(), a.Definitions(), flags.vhost, flags.queues)
-		for _, id := range created {
-			cmd.PrintErrf("Declared %s.\n", id)
-		}
-		return err
-	}
-	report, err := a.RestoreQueues(cmd.Context(), c, ids, flags.image, declareMissingQueues,
-		progress.To(cmd.ErrOrStderr()))
-	if err != nil {
-		return err
-	}
-	return o.printReport(cmd.OutOrStdout(), report)
+	confirmTrust := func(risk string) error { return flags.confirmTrust(cmd, risk) }
+	return a.RestoreQueues(cmd.Context(), c, flags.vhost, flags.queues, confirmTrust,
+		o.restoreOptions(cmd, flags.image))
 }
 
 // restoreDefinitions declares the contents of definitions files in an empty cluster.
@@ -316,13 +240,7 @@ func (o *options) restoreDefinitions(cmd *cobra.Command, c *cluster.Cluster, fil
 	if err != nil {
 		return err
 	}
-	if existing := state.ForeignDefinitions(desired); len(existing) > 0 {
-		return fmt.Errorf("the cluster is not empty: it contains %s; use `warren declare` to add to it",
-			strings.Join(existing, ", "))
-	}
-	results, err := state.Apply(cmd.Context(), desired, live.Options{
-		Passwords: state.WithRandomPasswords(live.Passwords(c.Outputs()), desired), Trial: newTrial(cmd, c),
-	})
+	results, err := state.Restore(cmd.Context(), desired, newTrial(cmd, c))
 	return errors.Join(o.printResults(cmd.OutOrStdout(), results), err)
 }
 
@@ -346,7 +264,7 @@ to point to a new machine, but do not change its name.`,
   warren recover survivors.warren --key backup.key --yes`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return opts.recoverStack(cmd, args, &flags)
+			return opts.recoverStack(cmd, args, flags)
 		},
 	}
 	flags.addKeyFlag(cmd)
@@ -355,7 +273,7 @@ to point to a new machine, but do not change its name.`,
 }
 
 // recoverStack runs `warren recover`. args contains the name of the archive, if one was given.
-func (o *options) recoverStack(cmd *cobra.Command, args []string, flags *archiveFlags) error {
+func (o *options) recoverStack(cmd *cobra.Command, args []string, flags archiveFlags) error {
 	if o.outputsFile != "" {
 		return errors.New("recover deploys the stack, so it must run in the project and does not accept --outputs")
 	}
@@ -370,40 +288,18 @@ func (o *options) recoverStack(cmd *cobra.Command, args []string, flags *archive
 		return err
 	}
 	defer target.Close()
-	// Refuse to recover while an earlier restore is unfinished.
-	if err := stack.CheckRestored(); err != nil {
-		return err
-	}
 	c, err := o.open(ctx)
 	if err != nil {
-		return err
+		// An unfinished restore can be the reason why the stack has no outputs.
+		return cmp.Or(target.CheckRestored(), err)
 	}
 	defer c.Close()
 
-	name := c.Stack() + time.Now().UTC().Format("-20060102T150405.warren")
+	recoverOptions := backup.RecoverOptions{
+		Save: o.archiveOptions(cmd, flags), Restore: o.restoreOptions(cmd, ""),
+	}
 	if len(args) > 0 {
-		name = args[0]
+		recoverOptions.ArchivePath = args[0]
 	}
-	if _, err := os.Stat(name); err == nil || name == "-" {
-		return fmt.Errorf("cannot save the archive as %s: specify a file that does not exist yet", name)
-	}
-
-	saveOptions := o.archiveOptions(cmd, flags.yes)
-	saveOptions.Key = func(current backup.Key) (backup.Key, error) {
-		return flags.recoveryKey(cmd.ErrOrStderr(), current, name)
-	}
-	return backup.Recover(ctx, c, target, backup.RecoverOptions{
-		ArchivePath: name,
-		KeyFile:     recoveryKeyFile{flags},
-		Save:        saveOptions,
-		Restore:     o.restoreOptions(cmd),
-	})
+	return backup.Recover(ctx, c, target, recoverOptions)
 }
-
-// recoveryKeyFile implements [backup.KeyFile]. It reads the flags on each call, because
-// archiveFlags.recoveryKey may create a new key file and store its path in the flags.
-type recoveryKeyFile struct{ flags *archiveFlags }
-
-func (k recoveryKeyFile) Path() string { return k.flags.keyFileOrDefault() }
-
-func (k recoveryKeyFile) Identities() ([]age.Identity, error) { return k.flags.identities() }

@@ -14,9 +14,9 @@ import (
 	"warren/operate/backup"
 )
 
-// printReport prints the result of a restore, and returns an error unless every message is accounted for.
+// printReport prints the result of a restore.
 func (o *options) printReport(out io.Writer, r backup.Report) error {
-	err := o.print(out, r, func() error {
+	return o.print(out, r, func() error {
 		if err := printCounts(out, r.Counts); err != nil {
 			return err
 		}
@@ -27,10 +27,6 @@ func (o *options) printReport(out io.Writer, r backup.Report) error {
 		}
 		return nil
 	})
-	if err != nil {
-		return err
-	}
-	return r.Err()
 }
 
 // printCounts prints a table of the queues that have messages, followed by their notes and problems. Once

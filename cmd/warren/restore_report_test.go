@@ -33,7 +33,7 @@ func TestReportListsEveryQueueThatWasNotRestoredInFull(t *testing.T) {
 		Problems: []string{"1 is missing"},
 	})
 	var out strings.Builder
-	require.Error(t, (&options{}).printReport(&out, backup.Report{Counts: counts}))
+	require.NoError(t, (&options{}).printReport(&out, backup.Report{Counts: counts}))
 	assert.Regexp(t, `/ +retry +classic +10 +1 +5 \(5 to work\) +3\n`, out.String())
 	assert.Contains(t, out.String(), "not listed: 10 queues")
 	assert.Contains(t, out.String(), `Problem with "retry" in /: 1 is missing.`)

@@ -36,8 +36,13 @@ var sequentialKinds = []definitions.Kind{
 type Options struct {
 	// Passwords contains the passwords of the users that have no password hash, by user name.
 	Passwords map[string]string
-	// Prune removes definitions that were declared earlier and are no longer in the files.
+	// Prune removes definitions that were declared earlier and are no longer in the files. It is refused
+	// unless Files includes all of the stack's definitions, or WholeStack is set.
 	Prune bool
+	// Files contains the paths of the files that the desired definitions were read from.
+	Files []string
+	// WholeStack states that the desired definitions replace all that the stack declares, as in a deployment.
+	WholeStack bool
 	// RestoreUsers recreates users that were deleted outside Warren, and resets passwords that were changed
 	// outside Warren.
 	RestoreUsers bool
@@ -101,6 +106,9 @@ func CheckPasswords(results []Result, passwords map[string]string) error {
 func (s *State) Apply(
 	ctx context.Context, desired *definitions.Application, options Options,
 ) ([]Result, error) {
+	if err := options.checkPrune(s.Outputs()); err != nil {
+		return nil, err
+	}
 	plan := definitions.Diff(desired, s.Actual, s.Owned, options.Passwords)
 	if len(plan.Changes) > 0 {
 		if err := s.GrantAdministrator(ctx); err != nil {
@@ -501,6 +509,17 @@ func (s *State) saveOwned(ctx context.Context, owned definitions.Owned) error {
 	}
 	s.Owned = owned
 	return nil
+}
+
+// Restore declares exported definitions in a cluster that has no other definitions. Users get the passwords
+// that the stack has for them, or else random passwords.
+func (s *State) Restore(ctx context.Context, app *definitions.Application, trial Trial) ([]Result, error) {
+	if existing := s.ForeignDefinitions(app); len(existing) > 0 {
+		return nil, fmt.Errorf("the cluster is not empty: it contains %s; use `warren declare` to add to it",
+			strings.Join(existing, ", "))
+	}
+	passwords := s.withRandomPasswords(Passwords(s.Outputs()), app)
+	return s.Apply(ctx, app, Options{Passwords: passwords, Trial: trial})
 }
 
 // RestoreQueues declares the named queues and their bindings from an export of a cluster's definitions,

@@ -141,6 +141,7 @@ func applyFile(
 ) (map[live.Outcome]int, error) {
 	t.Helper()
 	options.Passwords = passwords
+	options.WholeStack = true
 	state, app := readAndParse(t, c, file)
 	results, err := state.Apply(t.Context(), app, options)
 	countByOutcome := map[live.Outcome]int{}

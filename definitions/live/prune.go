@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -13,11 +14,53 @@ import (
 
 	"warren/definitions"
 	"warren/internal/english"
+	"warren/internal/project"
 	"warren/internal/rabbitmq"
 	"warren/internal/terminal"
 	"warren/internal/wait"
 	"warren/topology"
 )
+
+// StackFiles returns the paths of the stack's definitions files, which are listed in the
+// warren:application setting and declare queues, users and policies. The paths are resolved against the
+// project directory, or against the working directory if there is no project.
+func StackFiles(outputs topology.Outputs) []string {
+	dir, err := project.Find(".")
+	if err != nil {
+		dir = "."
+	}
+	var files []string
+	for _, file := range outputs.Application {
+		files = append(files, filepath.Join(dir, file))
+	}
+	return files
+}
+
+// checkPrune returns an error if pruning would remove definitions that the stack still declares, only because
+// they are not among the desired definitions.
+func (o Options) checkPrune(outputs topology.Outputs) error {
+	if !o.Prune || o.WholeStack {
+		return nil
+	}
+	if outputs.InlineDefinitions {
+		return fmt.Errorf("--prune would remove the items that the Pulumi program defines: run `%s=1 pulumi "+
+			"up` instead", topology.PruneVariable)
+	}
+	passed := map[string]bool{}
+	for _, file := range o.Files {
+		if path, err := filepath.Abs(file); err == nil {
+			passed[path] = true
+		}
+	}
+	for i, file := range StackFiles(outputs) {
+		path, err := filepath.Abs(file)
+		if err != nil || !passed[path] {
+			return fmt.Errorf("--prune would remove everything that %s declares: pass that file too, or omit "+
+				"--prune", outputs.Application[i])
+		}
+	}
+	return nil
+}
 
 // inUseError explains why a definition cannot be removed.
 type inUseError struct {

@@ -1,12 +1,14 @@
 package live
 
 import (
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"warren/definitions"
+	"warren/topology"
 )
 
 // removalsOf returns the changes that remove all definitions of an application except its virtual hosts.
@@ -215,4 +217,25 @@ parameters:
 	}
 	// A URI without a host or a path refers to the default virtual host of the shovel's own cluster.
 	assert.True(t, isLocalSource("amqp://", "/"))
+}
+
+// The order of the files, and whether their paths are relative or absolute, do not matter.
+func TestPruningNeedsAllDefinitionsOfTheStack(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	outputs := topology.Outputs{Application: []string{"app.yaml", "reports.yaml"}}
+	prune := func(files ...string) error {
+		s := &State{Actual: &definitions.Application{}, cluster: remoteCluster{outputs: outputs}}
+		_, err := s.Apply(t.Context(), &definitions.Application{}, Options{Prune: true, Files: files})
+		return err
+	}
+	require.ErrorContains(t, prune(), "everything that app.yaml declares")
+	require.ErrorContains(t, prune("app.yaml"), "everything that reports.yaml declares")
+	require.NoError(t, prune("./reports.yaml", "other.yaml", filepath.Join(dir, "app.yaml")))
+
+	outputs.Application = nil
+	require.NoError(t, prune("other.yaml"), "the stack declares nothing")
+	outputs.InlineDefinitions = true
+	require.ErrorContains(t, prune("other.yaml"), "that the Pulumi program defines")
+	require.NoError(t, Options{Prune: true, WholeStack: true}.checkPrune(outputs))
 }

@@ -88,10 +88,10 @@ func TestLimitsThatAreNotWantedAreDeleted(t *testing.T) {
 func TestFallbackGivesEachNewUserAPassword(t *testing.T) {
 	app := parse(t, "users: [{name: a}, {name: b}, {name: old}]")
 	s := State{Actual: parse(t, "users: [{name: old}]")}
-	passwords := s.WithRandomPasswords(map[string]string{"a": "known"}, app)
+	passwords := s.withRandomPasswords(map[string]string{"a": "known"}, app)
 	assert.Equal(t, "known", passwords["a"])
 	assert.GreaterOrEqual(t, len(passwords["b"]), 20)
-	assert.NotEqual(t, passwords["b"], s.WithRandomPasswords(nil, app)["b"])
+	assert.NotEqual(t, passwords["b"], s.withRandomPasswords(nil, app)["b"])
 	assert.NotContains(t, passwords, "old", "a new password would lock out the clients of an existing user")
 }
 

@@ -200,9 +200,9 @@ func Passwords(outputs topology.Outputs) map[string]string {
 	return result
 }
 
-// WithRandomPasswords returns a copy of passwords, with a random password added for each new user that has
+// withRandomPasswords returns a copy of passwords, with a random password added for each new user that has
 // none. Existing users keep their current passwords.
-func (s *State) WithRandomPasswords(
+func (s *State) withRandomPasswords(
 	passwords map[string]string, app *definitions.Application,
 ) map[string]string {
 	all := map[string]string{}

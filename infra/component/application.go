@@ -291,7 +291,7 @@ func (d *deployment) applyApplication(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	options := live.Options{Passwords: live.Passwords(d.outputs), Prune: d.prune}
+	options := live.Options{Passwords: live.Passwords(d.outputs), Prune: d.prune, WholeStack: true}
 	// A new cluster has nothing to lose, so it needs no trial node.
 	if d.Live.Last.Deployed {
 		options.Trial = live.Trial{Engines: d.Engines, Stack: d.Topology.Stack}

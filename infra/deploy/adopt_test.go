@@ -164,9 +164,22 @@ func TestARestoredStateIsProtectedIfTheSettingsSaySo(t *testing.T) {
 	s, _ := p.open("dev")
 	require.NoError(t, s.copyFiles())
 	target := &RestoreTarget{stack: s}
-	_, err := target.RestoreState(t.Context(), map[string][]byte{savedStateFile: []byte(unprotected)})
+	err := target.RestoreState(t.Context(), map[string][]byte{savedStateFile: []byte(unprotected)})
 	require.NoError(t, err)
 	assert.Contains(t, p.read("state.json"), `"protect":true`)
+}
+
+func TestRestoringTheStateFailsWhileTheFilesAreOutdated(t *testing.T) {
+	p := newProject(t, refreshedState)
+	p.fakePulumi(`case $1 in preview) cat "$project/preview.json"; exit ;; up) exit ;; esac`)
+	s, _ := p.open("dev")
+	require.NoError(t, s.copyFiles())
+
+	p.write("preview.json",
+		`{"steps": [{"op": "delete", "urn": "urn:pulumi:dev::p::`+containerType+`::rabbit4"}]}`)
+	require.ErrorContains(t, s.updateOutputs(t.Context()), "delete the container rabbit4")
+	p.write("preview.json", `{"steps": []}`)
+	require.NoError(t, s.updateOutputs(t.Context()))
 }
 
 func TestAMistypedPassphraseLosesNoSecrets(t *testing.T) {

@@ -238,11 +238,8 @@ func (t *RestoreTarget) SaveCheckpoint(checkpoint []byte) error {
 // Finish records that the restore is complete, so that the stack can be deployed and backed up again.
 func (t *RestoreTarget) Finish() error { return os.Remove(t.stack.restoreRecordFile()) }
 
-// InProgress reports whether a restore has started and is not finished.
-func (t *RestoreTarget) InProgress() bool {
-	_, found := t.stack.readRestoreRecord()
-	return found
-}
+// CheckRestored returns an error while a restore of the stack is unfinished.
+func (t *RestoreTarget) CheckRestored() error { return t.stack.CheckRestored() }
 
 // CheckRestored returns an error while a restore of the stack is unfinished.
 func (s *Stack) CheckRestored() error {

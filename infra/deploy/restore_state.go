@@ -21,29 +21,28 @@ import (
 // such as the secrets and the CA. The containers, volumes and networks are taken from the engines, so the
 // archive may be older than the last deployment.
 //
-// If the project's settings do not match the cluster, the result describes what a deployment would do.
-func (t *RestoreTarget) RestoreState(
-	ctx context.Context, stackFiles map[string][]byte,
-) (differences string, err error) {
+// If the project's settings do not match the cluster, the state is still restored, but RestoreState returns
+// an error that describes what a deployment would do.
+func (t *RestoreTarget) RestoreState(ctx context.Context, stackFiles map[string][]byte) error {
 	s := t.stack
 	if err := s.CheckRestored(); err != nil {
-		return "", err
+		return err
 	}
 	saved, err := parseState(stackFiles[savedStateFile])
 	if err != nil {
-		return "", err
+		return err
 	}
 	hosts, err := s.settings.hosts()
 	if err != nil {
-		return "", err
+		return err
 	}
 	owner := saved.lastDeployment().Owner
 	objects, err := s.findUntracked(ctx, nil, hosts, owner)
 	if err != nil {
-		return "", err
+		return err
 	}
 	if len(objects) == 0 {
-		return "", fmt.Errorf("the cluster that this archive was taken from was not found, so the state was not "+
+		return fmt.Errorf("the cluster that this archive was taken from was not found, so the state was not "+
 			"changed. Check that Docker is running, and that DOCKER_HOST or %s selects the cluster's engines. If "+
 			"a stack %s runs there, the archive belongs to another cluster with the same name. If the cluster is "+
 			"lost, restore it without --state", project.StackFile(s.name), s.name)
@@ -51,7 +50,7 @@ func (t *RestoreTarget) RestoreState(
 
 	st, err := s.stateToRestoreInto(ctx, saved, stackFiles, objects)
 	if err != nil {
-		return "", err
+		return err
 	}
 	saved.relocate(hosts, objects)
 	for _, r := range saved.storedValues(objects) {
@@ -59,10 +58,10 @@ func (t *RestoreTarget) RestoreState(
 	}
 	untracked, err := s.findUntracked(ctx, st, hosts, owner)
 	if err != nil {
-		return "", err
+		return err
 	}
 	if _, err := st.adopt(untracked); err != nil {
-		return "", err
+		return err
 	}
 	st.restoreDependencies()
 	for _, r := range st.resources() {
@@ -72,7 +71,7 @@ func (t *RestoreTarget) RestoreState(
 		}
 	}
 	if err := s.importState(ctx, st); err != nil {
-		return "", err
+		return err
 	}
 	s.restoring = true
 	return s.updateOutputs(ctx)
@@ -232,16 +231,27 @@ func (st state) storedValues(objects []dockerObject) []object {
 }
 
 // updateOutputs runs a deployment if it would change nothing but the state, which brings the outputs from an
-// archive up to date. Otherwise it describes what the deployment would change, or why it would be refused.
-func (s *Stack) updateOutputs(ctx context.Context) (differences string, err error) {
+// archive up to date. Otherwise the error says what the deployment would change, or why it would be refused.
+func (s *Stack) updateOutputs(ctx context.Context) error {
 	p, err := s.previewSilently(ctx)
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
 	if err != nil {
-		return err.Error(), context.Cause(ctx)
+		return outdatedFilesError(err.Error())
 	}
 	if changes := p.clusterChanges(); len(changes) > 0 {
-		return fmt.Sprintf("`warren up` would\n  %s\n%s", strings.Join(changes, "\n  "), p.diagnostics()), nil
+		list := strings.Join(changes, "\n  ")
+		return outdatedFilesError("`warren up` would\n  " + list + "\n" + p.diagnostics())
 	}
-	return "", s.runOperation(ctx, "up", noPromptFlags...)
+	return s.runOperation(ctx, "up", noPromptFlags...)
+}
+
+func outdatedFilesError(differences string) error {
+	return fmt.Errorf("the state is restored and the cluster was not changed, but the project's "+
+		"files do not match the cluster: %s\n\nIf settings, passwords or definitions have changed since the "+
+		"backup, do not run `warren up` yet, because it would undo those changes. Enter them again, and repeat "+
+		"this command. Until then, the stack outputs may be out of date", strings.TrimSpace(differences))
 }
 
 // clusterChanges describes the previewed steps that would change the cluster, as opposed to only its state.

@@ -47,9 +47,9 @@ type UnpackPlan struct {
 	// Docker engine. Each element is a sentence whose subject, "It", is the archive. These settings must not
 	// be applied unless the archive is known to be genuine.
 	Risks []string
-	// RunsCommands reports whether one of the risks can run a command on this machine. That needs confirmation
+	// runsCommands reports whether one of the risks can run a command on this machine. That needs confirmation
 	// even for a signed archive, because every administrator of the cluster can sign an archive.
-	RunsCommands bool
+	runsCommands bool
 
 	// contents maps each name in Files to the content that will be written.
 	contents map[string][]byte
@@ -341,7 +341,7 @@ func (u *UnpackPlan) reviewStack(
 			u.addRisk("It deploys to the engine at %q.", host.Engine)
 		}
 		if len(host.SSHOptions) > 0 {
-			u.RunsCommands = true
+			u.runsCommands = true
 			u.addRisk("It runs ssh with the options %q, which can run commands on this machine.", host.SSHOptions)
 		}
 		if host.DataDirectory != "" {
@@ -461,7 +461,15 @@ func parseStackFile(p project.File, text []byte, isNew bool) (s settings, risks 
 }
 
 // Write creates the missing files. It cannot write outside the project, even through a symbolic link.
-func (u *UnpackPlan) Write() error {
+//
+// signed reports whether the archive has a valid signature. If the files have risks that a signature does not
+// excuse, or there is no signature, Write changes nothing unless confirmTrust accepts the risks.
+func (u *UnpackPlan) Write(signed bool, confirmTrust func(risks []string) error) error {
+	if u.runsCommands || len(u.Risks) > 0 && !signed {
+		if err := confirmTrust(u.Risks); err != nil {
+			return err
+		}
+	}
 	root, err := os.OpenRoot(u.Root)
 	if err != nil {
 		return err

@@ -46,7 +46,7 @@ func TestUnpackWritesMissingFilesAdaptedToThisMachine(t *testing.T) {
 		assert.Equal(t, want, u.Files)
 		assert.Empty(t, u.Risks)
 		assert.Equal(t, "ssh://192.0.2.7", u.Hosts[0].Engine)
-		require.NoError(t, u.Write())
+		require.NoError(t, u.Write(true, func([]string) error { return nil }))
 	}
 	assert.Equal(t, "mine", read("app.yaml"))
 	// The state backend has moved to this machine's home directory. "q" is the name of the project.
@@ -173,4 +173,15 @@ func TestUnpackFindsTheRisksOfNewFiles(t *testing.T) {
 	saved := savedFiles(t, Choices{})
 	saved["project/plugins/x-1.ez"] = []byte("code")
 	assert.Contains(t, risks(saved), "plugins/x-1.ez")
+}
+
+func TestRiskyFilesAreOnlyWrittenIfTheyAreTrusted(t *testing.T) {
+	distrust := func([]string) error { return assert.AnError }
+	u := &UnpackPlan{Root: t.TempDir()}
+	require.NoError(t, u.Write(false, distrust))
+	u.Risks = []string{"It uses another image."}
+	require.NoError(t, u.Write(true, distrust))
+	require.ErrorIs(t, u.Write(false, distrust), assert.AnError)
+	u.runsCommands = true
+	require.ErrorIs(t, u.Write(true, distrust), assert.AnError)
 }

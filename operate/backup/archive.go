@@ -134,19 +134,19 @@ func (m Manifest) Messages() (n int) {
 	return n
 }
 
-// CheckComplete returns an error if the archive is a partial backup.
-func (m Manifest) CheckComplete() error {
+// checkComplete returns an error if the archive is a partial backup.
+func (m Manifest) checkComplete() error {
 	if len(m.Missing) == 0 {
 		return nil
 	}
-	return fmt.Errorf("the archive is a partial backup, without the messages of %s",
-		formatQueues(m.Missing, maxListedQueues))
+	return fmt.Errorf("the archive is a partial backup, without the messages of %s. To accept that, add "+
+		"--partial", formatQueues(m.Missing, maxListedQueues))
 }
 
-// IsArchive reports whether a file that starts with these bytes is an archive rather than a text file. So
-// that truncated and damaged archives are recognized too, it also accepts a file that ends within age's
-// magic string, and any file that is not valid UTF-8.
-func IsArchive(beginning []byte) bool {
+// beginsLikeArchive reports whether a file that starts with these bytes is an archive rather than a text
+// file. So that truncated and damaged archives are recognized too, it also accepts a file that ends within
+// age's magic string, and any file that is not valid UTF-8.
+func beginsLikeArchive(beginning []byte) bool {
 	const magic = "age-encryption.org/"
 	// The last line may end in the middle of a UTF-8 sequence, so it is not checked.
 	completeLines := beginning[:max(0, bytes.LastIndexByte(beginning, '\n'))]
@@ -225,7 +225,7 @@ func newAsyncWriter(ctx context.Context, to io.Writer) io.Writer {
 // newWriter starts an archive by writing its header and the files that precede the volumes. The writer can
 // be used until ctx is done.
 func newWriter(
-	ctx context.Context, to io.Writer, key Key, h Header, files map[string][]byte,
+	ctx context.Context, to io.Writer, key keySet, h Header, files map[string][]byte,
 ) (*writer, error) {
 	if err := h.validate(); err != nil {
 		return nil, err

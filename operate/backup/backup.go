@@ -36,9 +36,8 @@ import (
 
 // Options configures how an archive is written.
 type Options struct {
-	// Key returns the key to encrypt the archive to. Its argument is the stack's current key, which is empty
-	// before the first backup.
-	Key func(current Key) (Key, error)
+	// Key selects the key to encrypt the archive to.
+	Key KeyOptions
 	// Partial allows a backup that is missing durable queues.
 	Partial bool
 	// Stack returns the stack's files and Pulumi state by relative path, and a description of anything that
@@ -176,14 +175,11 @@ const (
 	nodeStopTimeout = 6 * time.Minute
 )
 
-// Save writes an archive of a running cluster. The archive contains every message that was confirmed before
-// Save was called and that no consumer had acknowledged when Save returned, except for the omissions listed
-// in the manifest.
-//
-// Save stops each node that it copies. The node starts again afterwards, even if this process is killed.
-// Save does not wait for the last node to come back; [Finalize] does. The stack stays locked against other
-// disruptions until then, or until c is closed.
-func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Manifest, error) {
+// writeArchiveOf writes an archive of a running cluster to a writer for the file or directory at path. It
+// returns while the last node is still starting, and leaves the stack locked.
+func writeArchiveOf(
+	ctx context.Context, c *cluster.Cluster, to io.Writer, path string, o Options,
+) (Manifest, error) {
 	if err := checkSeries(c); err != nil {
 		return Manifest{}, err
 	}
@@ -218,7 +214,11 @@ func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Man
 	if err := d.applyPlan(snap, p, o); err != nil {
 		return Manifest{}, err
 	}
-	key, err := o.chooseKey(snap.rawDefinitions)
+	current, err := storedKey(snap.rawDefinitions)
+	if err != nil {
+		return Manifest{}, err
+	}
+	key, err := o.Key.backupKey(o.Progress, current, path)
 	if err != nil {
 		return Manifest{}, err
 	}
@@ -237,7 +237,7 @@ func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Man
 			return Manifest{}, err
 		}
 		if name == d.Base {
-			// The base node, whose metadata a restore keeps, is copied last. Finalize waits for its restart.
+			// The base node, whose metadata a restore keeps, is copied last. Save waits for its restart.
 			continue
 		}
 		if err := awaitNodeRestart(ctx, c, name); err != nil {
@@ -434,17 +434,6 @@ func awaitNodeRestart(ctx context.Context, c *cluster.Cluster, name string) erro
 		return err
 	}
 	return nil
-}
-
-// Finalize waits until the last node of a completed backup serves clients again, and records the backup in
-// the cluster, so that the cluster's metrics report it. If alertAfter is not 0, an alert fires when no
-// newer backup is recorded within that time.
-func Finalize(ctx context.Context, c *cluster.Cluster, m Manifest, alertAfter time.Duration) error {
-	defer c.DisruptionLock().Release()
-	if err := awaitNodeRestart(ctx, c, m.Base); err != nil {
-		return err
-	}
-	return c.RecordTask(ctx, topology.TaskBackup, m.Began, alertAfter)
 }
 
 // writerFunc adapts a function to io.Writer.

@@ -21,8 +21,8 @@ import (
 	"warren/topology"
 )
 
-// Extension ends the name of every archive in a [Directory].
-const Extension = ".warren"
+// extension ends the name of every archive in a directory.
+const extension = ".warren"
 
 const nameTimeLayout = "20060102T150405Z"
 
@@ -30,13 +30,13 @@ const nameTimeLayout = "20060102T150405Z"
 // if there is one, the code for the content.
 var archiveNamePattern = regexp.MustCompile(`^(.+)-(\d{8}T\d{6}Z)(?:-([0-9a-f]{12}))?.*\.warren$`)
 
-// Directory is an untrusted directory in which a cluster keeps its archives.
+// directory is an untrusted directory in which a cluster keeps its archives.
 //
 // The machine that takes backups need not have the key that decrypts them, so the proof of what a file
 // contains is in its name. A complete archive is named STACK-TIME-CODES.warren, with two message
 // authentication codes. The first covers the content, and shows that the file is intact. The second covers
 // the rest of the name, and shows that this cluster chose it.
-type Directory struct {
+type directory struct {
 	root  *os.Root
 	stack string
 	// owner identifies the Pulumi state, and is known only to those who can read the state or use the Docker
@@ -45,8 +45,8 @@ type Directory struct {
 	owner, clusterID string
 }
 
-// OpenDirectory opens a directory for the archives of a running cluster. The caller must close it.
-func OpenDirectory(ctx context.Context, c *cluster.Cluster, path string) (*Directory, error) {
+// openDirectory opens a directory for the archives of a running cluster. The caller must close it.
+func openDirectory(ctx context.Context, c *cluster.Cluster, path string) (*directory, error) {
 	state, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (plan.State, error) {
 		return c.ObserveFromNode(ctx, node)
 	})
@@ -60,18 +60,18 @@ func OpenDirectory(ctx context.Context, c *cluster.Cluster, path string) (*Direc
 	if err != nil {
 		return nil, err
 	}
-	return &Directory{root: root, stack: c.Stack(), owner: c.Outputs().Owner, clusterID: state.ClusterID}, nil
+	return &directory{root: root, stack: c.Stack(), owner: c.Outputs().Owner, clusterID: state.ClusterID}, nil
 }
 
 // Close releases the directory.
-func (d *Directory) Close() error { return d.root.Close() }
+func (d *directory) Close() error { return d.root.Close() }
 
 // Path returns the path of a file in the directory, for use in messages.
-func (d *Directory) Path(name string) string { return filepath.Join(d.root.Name(), name) }
+func (d *directory) Path(name string) string { return filepath.Join(d.root.Name(), name) }
 
 // code returns a message authentication code that only this cluster produces. It can be short, because a
 // forger has to create a file for each guess.
-func (d *Directory) code(purpose string, message []byte) string {
+func (d *directory) code(purpose string, message []byte) string {
 	mac := hmac.New(sha256.New, []byte(d.owner+"\x00"+d.clusterID))
 	mac.Write([]byte(purpose + "\x00"))
 	mac.Write(message)
@@ -79,13 +79,13 @@ func (d *Directory) code(purpose string, message []byte) string {
 }
 
 // archiveName returns the name of a complete archive.
-func (d *Directory) archiveName(began time.Time, contentCode string) string {
+func (d *directory) archiveName(began time.Time, contentCode string) string {
 	name := d.stack + "-" + began.UTC().Format(nameTimeLayout) + "-" + contentCode
-	return name + d.code("name", []byte(name)) + Extension
+	return name + d.code("name", []byte(name)) + extension
 }
 
 // Add stores the archive that save writes, and returns its name.
-func (d *Directory) Add(save func(io.Writer) (Manifest, error)) (string, error) {
+func (d *directory) Add(save func(io.Writer) (Manifest, error)) (string, error) {
 	file, err := newTemporary(d.root, d.stack+"-"+d.code("temporary", nil))
 	if err != nil {
 		return "", err
@@ -102,7 +102,7 @@ func (d *Directory) Add(save func(io.Writer) (Manifest, error)) (string, error) 
 	contentCode := d.code("content", digest.Sum(nil))
 	name := d.archiveName(m.Began, contentCode)
 	if len(m.Missing) > 0 {
-		name = d.stack + "-" + m.Began.UTC().Format(nameTimeLayout) + "-partial-" + contentCode + Extension
+		name = d.stack + "-" + m.Began.UTC().Format(nameTimeLayout) + "-partial-" + contentCode + extension
 	}
 	return name, file.Commit(name)
 }
@@ -124,7 +124,7 @@ var (
 
 // list returns the entries that are named like archives of the stack, oldest first. It checks their names,
 // but not their contents.
-func (d *Directory) list(now time.Time) ([]storedArchive, error) {
+func (d *directory) list(now time.Time) ([]storedArchive, error) {
 	entries, err := fs.ReadDir(d.root.FS(), ".")
 	if err != nil {
 		return nil, fmt.Errorf("reading %s: %w", d.root.Name(), err)
@@ -149,7 +149,7 @@ func (d *Directory) list(now time.Time) ([]storedArchive, error) {
 }
 
 // open opens an archive, after reading all of it to prove that it has the content that it was named for.
-func (d *Directory) open(ctx context.Context, a storedArchive) (*os.File, error) {
+func (d *directory) open(ctx context.Context, a storedArchive) (*os.File, error) {
 	info, err := d.root.Lstat(a.name)
 	if err != nil {
 		return nil, err
@@ -179,7 +179,7 @@ func (d *Directory) open(ctx context.Context, a storedArchive) (*os.File, error)
 
 // OpenNewest opens the cluster's newest complete archive. If that archive is damaged, OpenNewest fails
 // instead of choosing an older one, so that a check reports the damage.
-func (d *Directory) OpenNewest(ctx context.Context, now time.Time) (*os.File, error) {
+func (d *directory) OpenNewest(ctx context.Context, now time.Time) (*os.File, error) {
 	archives, err := d.list(now)
 	if err != nil {
 		return nil, err

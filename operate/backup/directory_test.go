@@ -20,16 +20,16 @@ import (
 )
 
 // newDirectory returns an empty backup directory, and makes it the working directory.
-func newDirectory(t *testing.T) *Directory {
+func newDirectory(t *testing.T) *directory {
 	t.Chdir(t.TempDir())
 	root, err := os.OpenRoot(".")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = root.Close() })
-	return &Directory{root: root, stack: "prod", owner: "owner", clusterID: "cluster"}
+	return &directory{root: root, stack: "prod", owner: "owner", clusterID: "cluster"}
 }
 
 // addArchive adds the archive of a backup on the given day, where day 1 is 1 January 2020.
-func addArchive(t *testing.T, d *Directory, day int, missing ...plan.QueueID) string {
+func addArchive(t *testing.T, d *directory, day int, missing ...plan.QueueID) string {
 	name, err := d.Add(func(to io.Writer) (Manifest, error) {
 		_, err := fmt.Fprint(to, "day ", day)
 		header := Header{Began: time.Date(2020, 1, day, 3, 0, 0, 0, time.UTC)}
@@ -47,9 +47,9 @@ func fileNames(t *testing.T) []string {
 
 func TestRetentionNeitherCountsNorDeletesWhatItCannotProve(t *testing.T) {
 	// A plant puts something that must not count into the directory, for the given day.
-	type plant func(t *testing.T, d *Directory, day int)
+	type plant func(t *testing.T, d *directory, day int)
 	altered := func(alter func(name string) error) plant {
-		return func(t *testing.T, d *Directory, day int) { require.NoError(t, alter(addArchive(t, d, day))) }
+		return func(t *testing.T, d *directory, day int) { require.NoError(t, alter(addArchive(t, d, day))) }
 	}
 	replaced := func(create func(moved, name string) error) plant {
 		return altered(func(name string) error {
@@ -60,12 +60,12 @@ func TestRetentionNeitherCountsNorDeletesWhatItCannotProve(t *testing.T) {
 		})
 	}
 	writtenBy := func(owner, clusterID string) plant {
-		return func(t *testing.T, d *Directory, day int) {
-			addArchive(t, &Directory{root: d.root, stack: d.stack, owner: owner, clusterID: clusterID}, day)
+		return func(t *testing.T, d *directory, day int) {
+			addArchive(t, &directory{root: d.root, stack: d.stack, owner: owner, clusterID: clusterID}, day)
 		}
 	}
 	for kind, plant := range map[string]plant{
-		"made-up name": func(t *testing.T, _ *Directory, day int) {
+		"made-up name": func(t *testing.T, _ *directory, day int) {
 			require.NoError(t, os.WriteFile(fmt.Sprintf("prod-2099010%dT000000Z.warren", day), nil, 0o600))
 		},
 		"empty":     altered(func(name string) error { return os.Truncate(name, 0) }),
@@ -77,7 +77,7 @@ func TestRetentionNeitherCountsNorDeletesWhatItCannotProve(t *testing.T) {
 		"overwritten with another archive": altered(func(name string) error {
 			return os.WriteFile(name, []byte("day 3"), 0o600)
 		}),
-		"copied": func(t *testing.T, d *Directory, day int) {
+		"copied": func(t *testing.T, d *directory, day int) {
 			name := addArchive(t, d, 3)
 			require.NoError(t, os.Link(name, strings.Replace(name, "03T", fmt.Sprintf("0%dT", day), 1)))
 			require.NoError(t, os.Link(name, strings.Replace(name, ".", fmt.Sprintf(" (%d).", day), 1)))
@@ -85,8 +85,8 @@ func TestRetentionNeitherCountsNorDeletesWhatItCannotProve(t *testing.T) {
 		"symbolic link":  replaced(os.Symlink),
 		"pipe":           replaced(func(_, name string) error { return syscall.Mkfifo(name, 0o600) }),
 		"directory":      replaced(func(_, name string) error { return os.Mkdir(name, 0o700) }),
-		"partial backup": func(t *testing.T, d *Directory, day int) { addArchive(t, d, day, plan.QueueID{}) },
-		"future date":    func(t *testing.T, d *Directory, day int) { addArchive(t, d, 100_000+day) },
+		"partial backup": func(t *testing.T, d *directory, day int) { addArchive(t, d, day, plan.QueueID{}) },
+		"future date":    func(t *testing.T, d *directory, day int) { addArchive(t, d, 100_000+day) },
 		"another state":  writtenBy("other", "cluster"),
 		"lost cluster":   writtenBy("owner", "lost"),
 	} {
@@ -178,19 +178,19 @@ func TestNamedArchivesDoNotFollowLinksOutOfTheirDirectory(t *testing.T) {
 	require.NoError(t, os.WriteFile("victim", []byte("precious"), 0o600))
 	for name, target := range map[string]string{"b/file": "../victim", "b/device": os.DevNull, "b/up": ".."} {
 		require.NoError(t, os.Symlink(target, name))
-		require.ErrorContains(t, WriteFile(name, writeText), "is a link")
-		_, err := OpenFile(name)
+		require.ErrorContains(t, writeFile(name, writeText), "is a link")
+		_, err := openFile(name)
 		require.ErrorContains(t, err, "was not followed")
 	}
 	require.NoError(t, os.Link("victim", "b/archive"))
 	require.NoError(t, os.Symlink("../victim", "b/archive.partial"))
-	require.NoError(t, WriteFile("b/archive", writeText))
+	require.NoError(t, writeFile("b/archive", writeText))
 	content, err := os.ReadFile("victim")
 	require.NoError(t, err)
 	assert.Equal(t, "precious", string(content))
 
 	require.NoError(t, os.Symlink("archive", "b/latest"))
-	file, err := OpenFile("b/latest")
+	file, err := openFile("b/latest")
 	require.NoError(t, err)
 	assert.NoError(t, file.Close())
 }
@@ -201,13 +201,13 @@ func TestOnlyTheUsersOwnPipesAreUsed(t *testing.T) {
 	pipe, err := os.OpenFile("pipe", os.O_RDWR, 0)
 	require.NoError(t, err)
 	defer pipe.Close()
-	require.NoError(t, WriteFile("pipe", writeText))
-	require.NoError(t, WriteFile(fmt.Sprintf("/dev/fd/%d", pipe.Fd()), writeText))
+	require.NoError(t, writeFile("pipe", writeText))
+	require.NoError(t, writeFile(fmt.Sprintf("/dev/fd/%d", pipe.Fd()), writeText))
 
 	needs.Root(t)
 	require.NoError(t, os.Chown("pipe", 1, 1))
-	require.ErrorContains(t, WriteFile("pipe", writeText), "special file")
-	_, err = OpenFile("pipe")
+	require.ErrorContains(t, writeFile("pipe", writeText), "special file")
+	_, err = openFile("pipe")
 	assert.ErrorIs(t, err, errNotRegular)
 }
 
@@ -215,10 +215,10 @@ func TestAPathThroughALinkNamesTheSameFileAsInOtherPrograms(t *testing.T) {
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.MkdirAll("disk/project", 0o700))
 	require.NoError(t, os.Symlink("disk/project", "link"))
-	require.NoError(t, WriteFile("link/../archive", writeText))
+	require.NoError(t, writeFile("link/../archive", writeText))
 	assert.FileExists(t, "disk/archive")
 	assert.NoFileExists(t, "archive")
-	file, err := OpenFile("link/../archive")
+	file, err := openFile("link/../archive")
 	require.NoError(t, err)
 	assert.NoError(t, file.Close())
 }

@@ -8,15 +8,27 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 
 	"warren/internal/atomicfile"
 )
 
-// WriteFile creates or replaces a file with the output of write. The file gets its final name only after it
-// has been synced to disk. WriteFile writes directly to a device or to one of the user's own pipes, and
+// stdio is the name that stands for standard input or standard output.
+const stdio = "-"
+
+// IsDirectory reports whether name refers to a directory. A name with a trailing slash always does, so that
+// the path of a missing directory is not used as the name of an archive. A symbolic link needs that slash,
+// because someone else may have put the link in the place of an archive. The name "-" is never a directory.
+func IsDirectory(name string) bool {
+	info, err := os.Lstat(name)
+	return strings.HasSuffix(name, "/") || err == nil && info.IsDir() && name != stdio
+}
+
+// writeFile creates or replaces a file with the output of write. The file gets its final name only after it
+// has been synced to disk. writeFile writes directly to a device or to one of the user's own pipes, and
 // refuses anything else that is not a regular file.
-func WriteFile(path string, write func(io.Writer) error) error {
+func writeFile(path string, write func(io.Writer) error) error {
 	stream, err := openStream(path, os.O_WRONLY)
 	if err != nil {
 		return err
@@ -47,9 +59,9 @@ func WriteFile(path string, write func(io.Writer) error) error {
 	return file.Commit(name)
 }
 
-// OpenFile opens an archive for reading. It accepts what [WriteFile] accepts, and also a relative symbolic
+// openFile opens an archive for reading. It accepts what writeFile accepts, and also a relative symbolic
 // link that does not lead out of its directory.
-func OpenFile(path string) (*os.File, error) {
+func openFile(path string) (*os.File, error) {
 	stream, err := openStream(path, os.O_RDONLY)
 	if err != nil || stream != nil {
 		return stream, err

@@ -17,15 +17,15 @@ import (
 	"warren/topology"
 )
 
-// Key contains what a stack needs to write archives, which can be several keys. It maps each public key of
+// keySet contains what a stack needs to write archives, which can be several keys. It maps each public key of
 // the encryption tool age to the secret that signs archives for that key. The secret is derived from the
 // private key, but cannot decrypt anything. The secret is empty if the stack has only ever been given the
 // public key.
-type Key map[string]string
+type keySet map[string]string
 
-// KeyOf returns the Key for writing archives that the given private keys can decrypt.
-func KeyOf(identities ...age.Identity) Key {
-	key := Key{}
+// keySetOf returns the keySet for writing archives that the given private keys can decrypt.
+func keySetOf(identities ...age.Identity) keySet {
+	key := keySet{}
 	for _, identity := range identities {
 		if private, ok := identity.(*age.X25519Identity); ok {
 			mac := hmac.New(sha256.New, []byte(private.String()))
@@ -36,15 +36,15 @@ func KeyOf(identities ...age.Identity) Key {
 	return key
 }
 
-// PublicKeys returns the public keys in sorted order.
-func (k Key) PublicKeys() []string { return slices.Sorted(maps.Keys(k)) }
+// publicKeys returns the public keys in sorted order.
+func (k keySet) publicKeys() []string { return slices.Sorted(maps.Keys(k)) }
 
 // String lists the public keys, without the secrets.
-func (k Key) String() string { return strings.Join(k.PublicKeys(), ", ") }
+func (k keySet) String() string { return strings.Join(k.publicKeys(), ", ") }
 
-// With returns a Key that contains the public keys and secrets of both k and other.
-func (k Key) With(other Key) Key {
-	both := Key{}
+// With returns a keySet that contains the public keys and secrets of both k and other.
+func (k keySet) With(other keySet) keySet {
+	both := keySet{}
 	maps.Copy(both, k)
 	for public, secret := range other {
 		if secret != "" || both[public] == "" {
@@ -56,17 +56,17 @@ func (k Key) With(other Key) Key {
 
 // encode returns the key as a list of "PUBLIC_KEY:SECRET" strings. The cluster stores the key in this form,
 // as the tags of the RabbitMQ user [topology.BackupKeyUsername].
-func (k Key) encode() []string {
+func (k keySet) encode() []string {
 	var tags []string
-	for _, public := range k.PublicKeys() {
+	for _, public := range k.publicKeys() {
 		tags = append(tags, public+":"+k[public])
 	}
 	return tags
 }
 
-// chooseKey finds the stack's current key in the cluster's exported definitions, and passes it to the
-// callback o.Key, which returns the key for a new archive.
-func (o Options) chooseKey(definitions []byte) (Key, error) {
+// storedKey returns the stack's backup key from the cluster's exported definitions. It is empty before the
+// first backup.
+func storedKey(definitions []byte) (keySet, error) {
 	var parsed struct {
 		Users []struct {
 			Name string
@@ -76,7 +76,7 @@ func (o Options) chooseKey(definitions []byte) (Key, error) {
 	if err := json.Unmarshal(definitions, &parsed); err != nil {
 		return nil, fmt.Errorf("reading the backup key from the cluster's definitions: %w", err)
 	}
-	current := Key{}
+	current := keySet{}
 	for _, user := range parsed.Users {
 		if user.Name != topology.BackupKeyUsername {
 			continue
@@ -86,15 +86,15 @@ func (o Options) chooseKey(definitions []byte) (Key, error) {
 			current[public] = secret
 		}
 	}
-	return o.Key(current)
+	return current, nil
 }
 
-func (k Key) recipients() ([]age.Recipient, error) {
+func (k keySet) recipients() ([]age.Recipient, error) {
 	if len(k) == 0 {
 		return nil, errors.New("there is no key to encrypt the archive to")
 	}
 	var recipients []age.Recipient
-	for _, public := range k.PublicKeys() {
+	for _, public := range k.publicKeys() {
 		recipient, err := age.ParseX25519Recipient(public)
 		if err != nil {
 			return nil, errors.New("the stack's backup key is not an age public key: replace it with --change-key")
@@ -105,14 +105,14 @@ func (k Key) recipients() ([]age.Recipient, error) {
 }
 
 // sign returns one signature of the files for each secret.
-func (k Key) sign(files map[string][]byte) []string {
+func (k keySet) sign(files map[string][]byte) []string {
 	digest := sha256.New()
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		fmt.Fprintf(digest, "%q %d\n", name, len(files[name]))
 		digest.Write(files[name])
 	}
 	var signatures []string
-	for _, public := range k.PublicKeys() {
+	for _, public := range k.publicKeys() {
 		if k[public] != "" {
 			mac := hmac.New(sha256.New, []byte(k[public]))
 			mac.Write(digest.Sum(nil))
@@ -124,7 +124,7 @@ func (k Key) sign(files map[string][]byte) []string {
 
 // isSigned reports whether any of the signatures is valid for the files and one of the private keys.
 func isSigned(files map[string][]byte, signatures []string, identities []age.Identity) bool {
-	for _, want := range KeyOf(identities...).sign(files) {
+	for _, want := range keySetOf(identities...).sign(files) {
 		if slices.ContainsFunc(signatures, func(s string) bool { return hmac.Equal([]byte(s), []byte(want)) }) {
 			return true
 		}
@@ -140,7 +140,7 @@ type fingerprint string
 // fingerprintStanza is the type of the age header stanza that contains the fingerprint.
 const fingerprintStanza = "warren-key"
 
-func (k Key) fingerprint() fingerprint {
+func (k keySet) fingerprint() fingerprint {
 	sum := sha256.Sum256([]byte(k.String()))
 	return fingerprint(hex.EncodeToString(sum[:16]))
 }
@@ -164,8 +164,8 @@ func (f fingerprint) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	return nil, errOtherKey
 }
 
-// IsForOtherKey reports whether a file is encrypted with age to a set of public keys other than k's.
-func (k Key) IsForOtherKey(file io.Reader) bool {
+// isForOtherKey reports whether a file is encrypted with age to a set of public keys other than k's.
+func (k keySet) isForOtherKey(file io.Reader) bool {
 	_, err := age.Decrypt(io.LimitReader(file, maxAgeHeader), k.fingerprint())
 	return errors.Is(err, errOtherKey)
 }

@@ -30,8 +30,8 @@ func TestPartialBackupMustBeRequested(t *testing.T) {
 	var d draft
 	assert.ErrorContains(t, d.applyPlan(s, p, Options{}), `cannot be saved: "orders" in /`)
 	require.NoError(t, d.applyPlan(s, p, Options{Partial: true}))
-	assert.ErrorContains(t, d.CheckComplete(), `"orders" in /`)
-	assert.NoError(t, Manifest{}.CheckComplete())
+	assert.ErrorContains(t, d.checkComplete(), `"orders" in /`)
+	assert.NoError(t, Manifest{}.checkComplete())
 }
 
 func TestOmissionsListMessagesStoredOnlyOnOtherNodes(t *testing.T) {

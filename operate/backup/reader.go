@@ -46,14 +46,14 @@ type Archive struct {
 	// copyVolume can continue. It is nil if there is no such pass.
 	reopen func() (*reader, error)
 	reader *reader
-	// spool is the temporary copy of an archive that was read from a pipe.
-	spool *os.File
+	// openFiles contains the archive's file, and the temporary copy of an archive that was read from a pipe.
+	openFiles []*os.File
 }
 
-// Open reads and verifies a whole archive. The volumes are read again when they are unpacked, so if from is
+// read reads and verifies a whole archive. The volumes are read again when they are unpacked, so if from is
 // a file, the caller must keep it open until the archive is closed. Input that cannot be read twice is
 // copied to a temporary file, where it stays encrypted. The archive can be used until ctx ends.
-func Open(ctx context.Context, from io.Reader, identities ...age.Identity) (*Archive, error) {
+func read(ctx context.Context, from io.Reader, identities ...age.Identity) (*Archive, error) {
 	a := &Archive{files: map[string][]byte{}, volumeSizes: map[string]int64{}}
 	source, start, seekable := seekableSource(from)
 	if !seekable {
@@ -61,7 +61,7 @@ func Open(ctx context.Context, from io.Reader, identities ...age.Identity) (*Arc
 		if err != nil {
 			return nil, fmt.Errorf("creating a temporary copy of the archive: %w. Set TMPDIR to a directory", err)
 		}
-		a.spool = spool
+		a.openFiles = append(a.openFiles, spool)
 		source = spool
 		from = io.TeeReader(from, spool)
 	}
@@ -104,12 +104,12 @@ func newSpool() (*os.File, error) {
 	return file, nil
 }
 
-// Close releases the temporary copy of the archive, if there is one.
-func (a *Archive) Close() error {
-	if a.spool == nil {
-		return nil
+// Close closes the archive's files.
+func (a *Archive) Close() (err error) {
+	for _, file := range a.openFiles {
+		err = errors.Join(err, file.Close())
 	}
-	return a.spool.Close()
+	return err
 }
 
 // verify makes the first pass over the archive. It loads the manifest and the files outside the volumes,
@@ -140,9 +140,6 @@ func (a *Archive) verify(ctx context.Context, from io.Reader, identities []age.I
 	a.Signed = isSigned(a.files, a.Signatures, identities)
 	return nil
 }
-
-// Definitions returns the cluster's definitions, as RabbitMQ exports them.
-func (a *Archive) Definitions() []byte { return a.files[definitionsFile] }
 
 // StackFiles returns the files that [Options.Stack] provided.
 func (a *Archive) StackFiles() map[string][]byte { return filesUnder(stackDir, a.files) }

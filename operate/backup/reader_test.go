@@ -41,7 +41,7 @@ func newIdentity(t testing.TB) *age.X25519Identity {
 
 // writeArchive creates an archive with the real writer. The volume of each node contains a file with the
 // given content, and a symbolic link to that file. The archive also contains one stack file, "a".
-func writeArchive(t *testing.T, key Key, content []byte, nodes ...string) []byte {
+func writeArchive(t *testing.T, key keySet, content []byte, nodes ...string) []byte {
 	var archive bytes.Buffer
 	m := Manifest{Header: validHeader(), Base: nodes[0]}
 	m.Nodes = nodes
@@ -146,11 +146,11 @@ func volumeEntries(t *testing.T, a *Archive, node string) []string {
 func TestArchiveRoundTrip(t *testing.T) {
 	identity := newIdentity(t)
 	temporary := t.TempDir()
-	archive := writeArchive(t, KeyOf(identity), []byte("messages"), "a", "b", "c")
+	archive := writeArchive(t, keySetOf(identity), []byte("messages"), "a", "b", "c")
 	t.Setenv("TMPDIR", temporary)
 	inputs := map[string]io.Reader{"file": bytes.NewReader(archive), "pipe": bytes.NewBuffer(archive)}
 	for name, from := range inputs {
-		a, err := Open(t.Context(), from, identity)
+		a, err := read(t.Context(), from, identity)
 		require.NoError(t, err, name)
 		assert.Equal(t, map[string][]byte{"a": {'a'}}, a.StackFiles())
 		// The volumes can be unpacked in any order, and more than once.
@@ -171,10 +171,10 @@ func TestDamageIsDetected(t *testing.T) {
 	content := make([]byte, 200<<10)
 	_, _ = rand.Read(content)
 	read := func(archive []byte, identity age.Identity) error {
-		_, err := Open(t.Context(), bytes.NewReader(archive), identity)
+		_, err := read(t.Context(), bytes.NewReader(archive), identity)
 		return err
 	}
-	intact := writeArchive(t, KeyOf(identity), content, "rabbit1")
+	intact := writeArchive(t, keySetOf(identity), content, "rabbit1")
 	require.NoError(t, read(intact, identity))
 	// Work backwards from the last byte in steps of about 5%, so that the headers at the beginning are covered
 	// most densely.
@@ -183,12 +183,12 @@ func TestDamageIsDetected(t *testing.T) {
 		flipped[offset] ^= 4
 		assert.ErrorContains(t, read(flipped, identity), "damaged", "bit flipped at offset %d", offset)
 		assert.ErrorIs(t, read(intact[:offset], identity), ErrDamaged, "truncated at offset %d", offset)
-		// IsArchive must still recognize a damaged archive from its first 4096 bytes.
-		assert.True(t, IsArchive(flipped[:4096]), "bit flipped at offset %d", offset)
-		assert.True(t, IsArchive(intact[:min(offset, 4096)]), "truncated at offset %d", offset)
+		// beginsLikeArchive must still recognize a damaged archive from its first 4096 bytes.
+		assert.True(t, beginsLikeArchive(flipped[:4096]), "bit flipped at offset %d", offset)
+		assert.True(t, beginsLikeArchive(intact[:min(offset, 4096)]), "truncated at offset %d", offset)
 	}
 	assert.ErrorContains(t, read(intact, newIdentity(t)), "another key")
-	assert.False(t, IsArchive([]byte("queues:\n  - name: größe\n")))
+	assert.False(t, beginsLikeArchive([]byte("queues:\n  - name: größe\n")))
 
 	// Change a file after the checksums were computed. The encryption is intact, so only the checksums can
 	// detect the change.
@@ -196,20 +196,20 @@ func TestDamageIsDetected(t *testing.T) {
 	f.files = []tar.Header{{Name: "stack/a"}}
 	f.contents = map[string]string{"stack/a": "before"}
 	changed := bytes.Replace(f.tar(t), []byte("before"), []byte("after!"), 1)
-	_, err := Open(t.Context(), encrypt(t, identity.Recipient(), newCompressor(t)(changed)), identity)
+	_, err := read(t.Context(), encrypt(t, identity.Recipient(), newCompressor(t)(changed)), identity)
 	assert.ErrorContains(t, err, "checksums")
 }
 
 func TestChangeAfterVerificationIsDetected(t *testing.T) {
 	identity := newIdentity(t)
 	name := filepath.Join(t.TempDir(), "archive")
-	require.NoError(t, os.WriteFile(name, writeArchive(t, KeyOf(identity), []byte("one"), "a"), 0o600))
+	require.NoError(t, os.WriteFile(name, writeArchive(t, keySetOf(identity), []byte("one"), "a"), 0o600))
 	file, err := os.Open(name)
 	require.NoError(t, err)
 	defer file.Close()
-	a, err := Open(t.Context(), file, identity)
+	a, err := read(t.Context(), file, identity)
 	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(name, writeArchive(t, KeyOf(identity), []byte("two"), "a"), 0o600))
+	require.NoError(t, os.WriteFile(name, writeArchive(t, keySetOf(identity), []byte("two"), "a"), 0o600))
 	assert.ErrorContains(t, a.copyVolume("a", io.Discard), "has changed since it was verified")
 }
 
@@ -266,7 +266,7 @@ func TestForgedArchivesAreRefused(t *testing.T) {
 	identity := newIdentity(t)
 	compress := newCompressor(t)
 	open := func(compressed []byte) error {
-		_, err := Open(t.Context(), encrypt(t, identity.Recipient(), compressed), identity)
+		_, err := read(t.Context(), encrypt(t, identity.Recipient(), compressed), identity)
 		return err
 	}
 	require.NoError(t, open(compress(newForgery().tar(t))))
@@ -295,7 +295,7 @@ func TestForgedArchivesAreRefused(t *testing.T) {
 
 	// An age header that never ends must not be read forever.
 	endless := io.MultiReader(strings.NewReader("age-encryption.org/v1\n-> "), zeros{})
-	_, err := Open(t.Context(), endless, identity)
+	_, err := read(t.Context(), endless, identity)
 	assert.ErrorIs(t, err, ErrDamaged)
 }
 
@@ -314,7 +314,7 @@ func TestUnpackingDropsAttributes(t *testing.T) {
 		Name: "nodes/rabbit1/" + dataDirectory + "/a", Typeflag: tar.TypeDir, Mode: 0o2755,
 		PAXRecords: map[string]string{"SCHILY.xattr.security.capability": "all"},
 	}}
-	a, err := Open(t.Context(), encrypt(t, identity.Recipient(), newCompressor(t)(f.tar(t))), identity)
+	a, err := read(t.Context(), encrypt(t, identity.Recipient(), newCompressor(t)(f.tar(t))), identity)
 	require.NoError(t, err)
 	var volume bytes.Buffer
 	require.NoError(t, a.copyVolume("rabbit1", &volume))
@@ -341,8 +341,8 @@ func FuzzOpen(f *testing.F) {
 	f.Fuzz(func(t *testing.T, plain []byte) {
 		// Use the input twice: as the compressed stream, to fuzz the decompressor, and then as the tar file, to
 		// fuzz the tar reader and the checks of its entries.
-		_, _ = Open(t.Context(), encrypt(t, identity.Recipient(), plain), identity)
-		a, err := Open(t.Context(), encrypt(t, identity.Recipient(), compress(repairChecksums(plain))), identity)
+		_, _ = read(t.Context(), encrypt(t, identity.Recipient(), plain), identity)
+		a, err := read(t.Context(), encrypt(t, identity.Recipient(), compress(repairChecksums(plain))), identity)
 		if err != nil {
 			return
 		}
@@ -415,12 +415,12 @@ func TestSigningNeedsThePrivateKey(t *testing.T) {
 	identity := newIdentity(t)
 	other := newIdentity(t)
 	public := identity.Recipient().String()
-	// A Key maps each public key to the secret that signs archives for it. The archive is written three times:
+	// A keySet maps each public key to the secret that signs its archives. The archive is written three times:
 	// with the correct secret, with no secret, and with the secret of another key.
 	for secret, signed := range map[string]bool{
-		KeyOf(identity)[public]: true, "": false, KeyOf(other)[other.Recipient().String()]: false,
+		keySetOf(identity)[public]: true, "": false, keySetOf(other)[other.Recipient().String()]: false,
 	} {
-		a, err := Open(t.Context(), bytes.NewReader(writeArchive(t, Key{public: secret}, nil, "a")), identity)
+		a, err := read(t.Context(), bytes.NewReader(writeArchive(t, keySet{public: secret}, nil, "a")), identity)
 		require.NoError(t, err)
 		assert.Equal(t, signed, a.Signed)
 		// Changing a signed file must invalidate the signature.
@@ -430,19 +430,18 @@ func TestSigningNeedsThePrivateKey(t *testing.T) {
 }
 
 func TestTheKeyOfAnArchiveIsRecognizedWithoutThePrivateKey(t *testing.T) {
-	key := KeyOf(newIdentity(t))
+	key := keySetOf(newIdentity(t))
 	archive := writeArchive(t, key, nil, "a")
-	assert.False(t, Key{key.String(): ""}.IsForOtherKey(bytes.NewReader(archive)))
-	assert.True(t, KeyOf(newIdentity(t)).IsForOtherKey(bytes.NewReader(archive)))
-	assert.True(t, Key{}.IsForOtherKey(bytes.NewReader(archive)))
-	assert.False(t, key.IsForOtherKey(strings.NewReader("")))
+	assert.False(t, keySet{key.String(): ""}.isForOtherKey(bytes.NewReader(archive)))
+	assert.True(t, keySetOf(newIdentity(t)).isForOtherKey(bytes.NewReader(archive)))
+	assert.True(t, keySet{}.isForOtherKey(bytes.NewReader(archive)))
+	assert.False(t, key.isForOtherKey(strings.NewReader("")))
 }
 
 func TestKeyIsReadFromTheDefinitions(t *testing.T) {
-	key := KeyOf(newIdentity(t)).With(Key{newIdentity(t).Recipient().String(): ""})
-	o := Options{Key: func(current Key) (Key, error) { return current, nil }}
-	// A stack stores its Key in the tags of the RabbitMQ user warren-backup-key.
-	got, err := o.chooseKey(fmt.Appendf(nil,
+	key := keySetOf(newIdentity(t)).With(keySet{newIdentity(t).Recipient().String(): ""})
+	// A stack stores its keySet in the tags of the RabbitMQ user warren-backup-key.
+	got, err := storedKey(fmt.Appendf(nil,
 		`{"users": [{"name": "other", "tags": ["management"]}, {"name": "warren-backup-key", "tags": [%q, %q]}]}`,
 		key.encode()[0], key.encode()[1]))
 	require.NoError(t, err)
@@ -467,8 +466,8 @@ func TestAnArchiveCannotChooseAnImageToPull(t *testing.T) {
 
 func TestAnArchiveMustFitOnTheDisk(t *testing.T) {
 	identity := newIdentity(t)
-	archive := writeArchive(t, KeyOf(identity), make([]byte, 10<<20), "a", "b")
-	a, err := Open(t.Context(), bytes.NewReader(archive), identity)
+	archive := writeArchive(t, keySetOf(identity), make([]byte, 10<<20), "a", "b")
+	a, err := read(t.Context(), bytes.NewReader(archive), identity)
 	require.NoError(t, err)
 	// This is enough space for one of the two volumes of 10 MiB, with 1 MiB to spare.
 	const free = bootSpace + 11<<20

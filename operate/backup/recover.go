@@ -8,11 +8,12 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"path"
 	"slices"
 	"strings"
+	"time"
 
-	"filippo.io/age"
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
@@ -24,21 +25,11 @@ import (
 	"warren/topology"
 )
 
-// KeyFile is the file with the private key that decrypts the archive of a recovery. It is an interface
-// because the file may not be chosen or created until the archive is being written.
-type KeyFile interface {
-	// Path returns the name of the file.
-	Path() string
-	// Identities returns the private keys in the file.
-	Identities() ([]age.Identity, error)
-}
-
 // RecoverOptions configures [Recover].
 type RecoverOptions struct {
-	// ArchivePath is the file in which the surviving nodes are saved.
+	// ArchivePath is the file in which the surviving nodes are saved. It must not exist yet. By default, it is
+	// named after the stack and the time.
 	ArchivePath string
-	// KeyFile decrypts that archive.
-	KeyFile KeyFile
 	// Save configures how the archive is written.
 	Save Options
 	// Restore configures how the archive is restored.
@@ -47,23 +38,30 @@ type RecoverOptions struct {
 
 // restoreCommand returns the command line that continues an interrupted recovery.
 func (o RecoverOptions) restoreCommand() string {
-	return fmt.Sprintf("warren restore %s --key %s", o.ArchivePath, o.KeyFile.Path())
+	return fmt.Sprintf("warren restore %s --key %s", o.ArchivePath, o.Save.Key.path())
 }
 
 // Recover rebuilds a cluster that has permanently lost half of its nodes or more. It saves the surviving
 // nodes in an archive, asks for confirmation, and restores the stack from that archive. If it fails before
 // the restore has changed anything, it restarts the nodes that it stopped.
 func Recover(ctx context.Context, c *cluster.Cluster, target Target, o RecoverOptions) error {
+	if err := target.CheckRestored(); err != nil {
+		return err
+	}
+	o.ArchivePath = cmp.Or(o.ArchivePath, c.Stack()+time.Now().UTC().Format("-20060102T150405")+extension)
+	if _, err := os.Stat(o.ArchivePath); err == nil || o.ArchivePath == stdio {
+		return fmt.Errorf("cannot save the archive as %s: specify a file that does not exist yet", o.ArchivePath)
+	}
 	nodes, err := findSurvivors(ctx, c)
 	if err != nil {
 		return err
 	}
 
-	err = nodes.saveAndRestore(ctx, target, o)
+	err = nodes.saveAndRestore(ctx, target, &o)
 	switch {
 	case err == nil:
 		return nil
-	case target.InProgress():
+	case target.CheckRestored() != nil:
 		return fmt.Errorf("%w\nNothing more is lost. To continue, run `%s`", err, o.restoreCommand())
 	case errors.Is(err, ErrUnaccounted):
 		// The restore ran to its end, although not every message is accounted for. The new cluster has replaced
@@ -74,12 +72,12 @@ func Recover(ctx context.Context, c *cluster.Cluster, target Target, o RecoverOp
 	return errors.Join(err, nodes.restart(ctx))
 }
 
-// saveAndRestore performs the steps of a recovery.
-func (r *survivors) saveAndRestore(ctx context.Context, target Target, o RecoverOptions) error {
+// saveAndRestore performs the steps of a recovery. If it has to create a key, it records the file in o.
+func (r *survivors) saveAndRestore(ctx context.Context, target Target, o *RecoverOptions) error {
 	// Step 1: stop the surviving nodes and save them.
 	var id string
-	err := WriteFile(o.ArchivePath, func(to io.Writer) (err error) {
-		id, err = r.save(ctx, to, o.Save)
+	err := writeFile(o.ArchivePath, func(to io.Writer) (err error) {
+		id, err = r.save(ctx, to, o.ArchivePath, &o.Save)
 		return err
 	})
 	if err != nil {
@@ -87,19 +85,9 @@ func (r *survivors) saveAndRestore(ctx context.Context, target Target, o Recover
 	}
 
 	// Step 2: verify that the archive can be read back.
-	identities, err := o.KeyFile.Identities()
+	archive, err := Open(ctx, o.ArchivePath, OpenOptions{Key: o.Save.Key, Progress: o.Restore.Progress})
 	if err != nil {
 		return err
-	}
-	file, err := OpenFile(o.ArchivePath)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	o.Restore.Progress.Printf("Verifying the archive.")
-	archive, err := Open(ctx, file, identities...)
-	if err != nil {
-		return fmt.Errorf("%s: %w", o.ArchivePath, err)
 	}
 	defer archive.Close()
 	if archive.ID != id {
@@ -223,9 +211,9 @@ func checkMounted(ctx context.Context, docker *engine.Client, node topology.Node
 
 // save stops the surviving nodes and writes an archive of them. The archive uses the most up-to-date
 // replica of each queue, and its manifest describes what may be lost. save returns the archive's ID.
-func (r *survivors) save(ctx context.Context, to io.Writer, o Options) (id string, err error) {
+func (r *survivors) save(ctx context.Context, to io.Writer, name string, o *Options) (id string, err error) {
 	c := r.cluster
-	d, err := newDraft(ctx, c, r.withData[0], o)
+	d, err := newDraft(ctx, c, r.withData[0], *o)
 	if err != nil {
 		return "", err
 	}
@@ -240,7 +228,7 @@ func (r *survivors) save(ctx context.Context, to io.Writer, o Options) (id strin
 	if err != nil {
 		return "", err
 	}
-	return d.ID, d.saveSurvivors(ctx, c, r.withData, to, o)
+	return d.ID, d.saveSurvivors(ctx, c, r.withData, to, name, o)
 }
 
 // restart starts the nodes that save stopped, if their containers still exist.
@@ -256,7 +244,7 @@ func (r *survivors) restart(ctx context.Context) error {
 // saveSurvivors boots a copy of each node to find out which queues and definitions it has, and then writes
 // the archive from the original, unchanged volumes.
 func (d *draft) saveSurvivors(
-	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, to io.Writer, o Options,
+	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, to io.Writer, name string, o *Options,
 ) (err error) {
 	var volumes sandboxes
 	defer volumes.close(&err)
@@ -273,7 +261,7 @@ func (d *draft) saveSurvivors(
 		}
 		volumes = append(volumes, volume)
 		d.Nodes = append(d.Nodes, node.Name)
-		surveys[node.Name], definitions[node.Name], err = d.inspectCopy(ctx, volume, inspected.Image, o)
+		surveys[node.Name], definitions[node.Name], err = d.inspectCopy(ctx, volume, inspected.Image, *o)
 		if err != nil {
 			return err
 		}
@@ -286,7 +274,11 @@ func (d *draft) saveSurvivors(
 	d.files[definitionsFile] = definitions[d.Base]
 	d.Missing = missingQueues(surveys[d.Base], d.Queues)
 
-	key, err := o.chooseKey(definitions[d.Base])
+	current, err := storedKey(definitions[d.Base])
+	if err != nil {
+		return err
+	}
+	key, err := o.Key.recoveryKey(o.Progress, current, name)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"warren/internal/engine"
 	"warren/internal/progress"
+	"warren/internal/project"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -42,26 +43,29 @@ type Target interface {
 	SaveCheckpoint(checkpoint []byte) error
 	// Finish records that the restore is complete, so that the stack can be deployed and backed up again.
 	Finish() error
-	// InProgress reports whether a restore has started and is not finished.
-	InProgress() bool
+	// CheckRestored returns an error while a restore has started and is not finished.
+	CheckRestored() error
 }
 
 // Printer shows the results of a restore or a recovery to the operator.
 type Printer interface {
 	// PrintManifest prints what an archive contains and what it omits.
 	PrintManifest(Manifest)
-	// PrintReport prints the message counts. It returns an error unless every message is accounted for.
+	// PrintReport prints the message counts.
 	PrintReport(Report) error
 	// PrintAddresses prints the addresses of the restored cluster.
 	PrintAddresses(stack string, outputs topology.Outputs) error
 }
 
-// RestoreOptions configures [Archive.RestoreStack].
+// RestoreOptions configures a restore or a rehearsal.
 type RestoreOptions struct {
 	// Stack is the name under which Pulumi knows the archive's stack. It may be qualified.
 	Stack string
 	// Component is the name of the cluster's Pulumi component. It may be empty if the stack has only one.
 	Component string
+	// Image is the image of the temporary nodes of [Archive.RestoreQueues] and [Archive.Rehearse]. The default
+	// is the image that the nodes ran at the time of the backup.
+	Image string
 	// Printer receives the results.
 	Printer Printer
 	// Progress receives a line for each step.
@@ -72,10 +76,27 @@ type RestoreOptions struct {
 	replace []string
 }
 
+// conclude prints a report, and returns an error unless every message is accounted for.
+func (o RestoreOptions) conclude(report Report) error {
+	return errors.Join(o.Printer.PrintReport(report), report.Err())
+}
+
+// CheckStack returns an error unless the archive can be restored under a stack name, which may be qualified.
+func (a *Archive) CheckStack(name string) error {
+	if project.ShortName(name) != a.Stack {
+		return fmt.Errorf("the archive belongs to stack %s, and can only be restored under that name", a.Stack)
+	}
+	return nil
+}
+
 // RestoreStack recreates the archive's cluster in target, which is a stack of the Pulumi project in the
 // working directory. It refuses if the stack has data. After an interruption, another call continues where
 // this one stopped.
 func (a *Archive) RestoreStack(ctx context.Context, target Target, o RestoreOptions) error {
+	if err := a.CheckStack(o.Stack); err != nil {
+		return err
+	}
+
 	// Step 1: fill the volumes. Messages that could expire before the cluster is complete are moved to
 	// temporary holding queues, in which nothing expires.
 	if err := a.restoreVolumes(ctx, target, o); err != nil {
@@ -112,7 +133,7 @@ func (a *Archive) RestoreStack(ctx context.Context, target Target, o RestoreOpti
 	}
 
 	// Step 4: print the report. This comes before Finish, which deletes the only stored copy of the counts.
-	reportErr := o.Printer.PrintReport(report)
+	reportErr := o.conclude(report)
 	if !state.allReleased() {
 		return fmt.Errorf("%w\nThe cluster is running. The report explains why messages are still waiting. "+
 			"Fix the cause, and run `warren restore` again", reportErr)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"warren/definitions/live"
 	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/internal/progress"
@@ -30,33 +31,43 @@ type sourceQueue struct {
 	deadLetterTargets  []string
 }
 
-// RestoreQueues adds the saved messages of the given queues to the queues of the same names in a running
-// cluster. It calls declare to create the missing queues. It adds no message unless the queues' length
-// limits and the nodes' disks leave room for all the messages. The archive is unpacked in temporary nodes
-// on one of the cluster's engines. They run the given image or, if image is empty, the image that the nodes
-// ran at the time of the backup.
+// RestoreQueues adds the saved messages of the named queues to the queues of the same names in a running
+// cluster, and declares the queues that are missing. It adds no message unless the queues' length limits and
+// the nodes' disks leave room for all the messages. The archive is unpacked in temporary nodes on one of the
+// cluster's engines. An unsigned archive is restored only if confirmTrust accepts the risk.
+//
+// RestoreQueues returns an error unless every message is accounted for.
 func (a *Archive) RestoreQueues(
-	ctx context.Context, c *cluster.Cluster, ids []plan.QueueID, image string, declare func() error,
-	progress progress.Func,
-) (report Report, err error) {
+	ctx context.Context, c *cluster.Cluster, vhost string, names []string, confirmTrust func(risk string) error,
+	o RestoreOptions,
+) (err error) {
+	if !a.Signed {
+		risk := "It is not signed, and its queues and messages would be added to the running cluster."
+		if err := confirmTrust(risk); err != nil {
+			return err
+		}
+	}
 	liveBroker := messages.OnCluster(c)
 	defer liveBroker.Close()
 	// The size of the messages is not known yet, so check with 0 additional bytes, to fail early on an alarm.
 	if err := liveBroker.CheckResources(ctx, 0); err != nil {
-		return report, fmt.Errorf("nothing was restored: %w", err)
+		return fmt.Errorf("nothing was restored: %w", err)
 	}
 
 	var temporaryNodes sandboxes
 	defer temporaryNodes.close(&err)
-	report.Manifest, err = a.unpackTemporary(ctx, &temporaryNodes, c.Docker(), image, progress)
-	if err != nil {
-		return report, err
+	if err := a.unpackTemporary(ctx, &temporaryNodes, c.Docker(), o.Image, o.Progress); err != nil {
+		return err
 	}
-	ids = slices.Compact(slices.SortedFunc(slices.Values(ids), compareIDs))
-	queuesByNode, err := report.Manifest.queuesByNode(ids)
-	if err != nil {
-		return report, err
+	var ids []plan.QueueID
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		ids = append(ids, plan.QueueID{VHost: vhost, Name: name})
 	}
+	queuesByNode, err := a.queuesByNode(ids)
+	if err != nil {
+		return err
+	}
+	report := Report{Manifest: a.Manifest}
 	var sources []sourceQueue
 	for _, s := range temporaryNodes {
 		if len(queuesByNode[s.Name]) == 0 {
@@ -64,22 +75,22 @@ func (a *Archive) RestoreQueues(
 		}
 		broker := messages.InContainer(s.Docker, s.ID)
 		defer broker.Close()
-		progress.Printf("Booting %s in isolation.", s.Name)
+		o.Progress.Printf("Booting %s in isolation.", s.Name)
 		opened, err := a.openSources(ctx, s, broker, queuesByNode[s.Name], &report)
 		if err != nil {
-			return report, err
+			return err
 		}
 		sources = append(sources, opened...)
 	}
 
 	// Check the capacity twice: now, so that nothing is declared if the existing queues lack room, and again
-	// after declare. The limits of a missing queue depend on policies, so they are only known once it is
+	// afterwards. The limits of a missing queue depend on policies, so they are only known once it is
 	// declared.
 	if err := checkCapacity(ctx, liveBroker, sources); err != nil {
-		return report, fmt.Errorf("nothing was restored: %w", err)
+		return fmt.Errorf("nothing was restored: %w", err)
 	}
-	if err := declare(); err != nil {
-		return report, err
+	if err := a.declareMissing(ctx, c, vhost, names, o.Progress); err != nil {
+		return err
 	}
 	err = keepQueuesAlive(ctx, c, nil, ids, func(ctx context.Context) error {
 		err := errors.Join(checkCapacity(ctx, liveBroker, sources),
@@ -87,14 +98,32 @@ func (a *Archive) RestoreQueues(
 		if err != nil {
 			return fmt.Errorf("no message was restored: %w", err)
 		}
-		return restoreSources(ctx, c, liveBroker, sources, &report, progress)
+		return restoreSources(ctx, c, liveBroker, sources, &report, o.Progress)
 	})
-	return report, err
+	if err != nil {
+		return err
+	}
+	return o.conclude(report)
+}
+
+// declareMissing declares those of the named queues that the cluster lacks, with their bindings.
+func (a *Archive) declareMissing(
+	ctx context.Context, c *cluster.Cluster, vhost string, names []string, progress progress.Func,
+) error {
+	state, err := live.ReadDefinitions(ctx, c)
+	if err != nil {
+		return err
+	}
+	created, err := state.RestoreQueues(ctx, a.files[definitionsFile], vhost, names)
+	for _, id := range created {
+		progress.Printf("Declared %s.", id)
+	}
+	return err
 }
 
 // restoreSources transfers the messages of all sources to the running cluster, and counts them in report.
 func restoreSources(
-	ctx context.Context, c *cluster.Cluster, live *messages.Broker, sources []sourceQueue, report *Report,
+	ctx context.Context, c *cluster.Cluster, liveBroker *messages.Broker, sources []sourceQueue, report *Report,
 	progress progress.Func,
 ) error {
 	// Restore in two passes. Queues with messages that will expire soon (see replica.Due) come last. If such a
@@ -105,14 +134,14 @@ func restoreSources(
 			if q.Due != due {
 				continue
 			}
-			if err := q.restore(ctx, live, report.count(q.QueueID), progress); err != nil {
+			if err := q.restore(ctx, liveBroker, report.count(q.QueueID), progress); err != nil {
 				return err
 			}
 		}
 	}
 	// A dead-letter target that is not being restored is not kept alive, so it can have expired by now. This
 	// is a problem in the report instead of an error, so that the operator still sees what was restored.
-	if err := checkDeadLetterTargets(ctx, c, live, sources); err != nil {
+	if err := checkDeadLetterTargets(ctx, c, liveBroker, sources); err != nil {
 		report.Problems = append(report.Problems, "expired messages may have been lost, because the check of "+
 			"the dead-letter targets failed after the restore: "+err.Error())
 	}
@@ -185,12 +214,12 @@ func (a *Archive) openSources(
 }
 
 // checkCapacity returns an error unless the cluster and each existing queue have room for the messages.
-func checkCapacity(ctx context.Context, live *messages.Broker, sources []sourceQueue) error {
+func checkCapacity(ctx context.Context, liveBroker *messages.Broker, sources []sourceQueue) error {
 	var problems []error
 	var bytes int64
 	for _, q := range sources {
 		bytes += q.Bytes
-		target, err := live.Describe(ctx, rabbitmq.QueueName(q.QueueID))
+		target, err := liveBroker.Describe(ctx, rabbitmq.QueueName(q.QueueID))
 		if errors.Is(err, messages.ErrNoQueue) {
 			continue
 		}
@@ -201,13 +230,13 @@ func checkCapacity(ctx context.Context, live *messages.Broker, sources []sourceQ
 			problems = append(problems, target.CheckCapacity(q.Messages, q.Bytes))
 		}
 	}
-	return errors.Join(append(problems, live.CheckResources(ctx, bytes))...)
+	return errors.Join(append(problems, liveBroker.CheckResources(ctx, bytes))...)
 }
 
 // checkDeadLetterTargets returns an error if expiring messages would no longer be dead-lettered to a queue
 // that they could reach when they were saved.
 func checkDeadLetterTargets(
-	ctx context.Context, c *cluster.Cluster, live *messages.Broker, sources []sourceQueue,
+	ctx context.Context, c *cluster.Cluster, liveBroker *messages.Broker, sources []sourceQueue,
 ) error {
 	sources = slices.DeleteFunc(slices.Clone(sources), func(q sourceQueue) bool {
 		return len(q.deadLetterTargets) == 0
@@ -222,7 +251,7 @@ func checkDeadLetterTargets(
 	}
 	var problems []error
 	for i, q := range sources {
-		target, err := live.Describe(ctx, rabbitmq.QueueName(q.QueueID))
+		target, err := liveBroker.Describe(ctx, rabbitmq.QueueName(q.QueueID))
 		if err != nil {
 			return err
 		}
@@ -275,18 +304,18 @@ func missingTargets(vhost string, expected, reached []string) []plan.QueueID {
 
 // restore transfers the queue's messages to the running cluster, and counts them.
 func (q sourceQueue) restore(
-	ctx context.Context, live *messages.Broker, count *Count, progress progress.Func,
+	ctx context.Context, liveBroker *messages.Broker, count *Count, progress progress.Func,
 ) error {
 	if q.Messages == 0 {
 		return nil
 	}
 	name := rabbitmq.QueueName(q.QueueID)
-	target, err := live.Describe(ctx, name)
+	target, err := liveBroker.Describe(ctx, name)
 	if err != nil {
 		return err
 	}
 	progress.Printf("Restoring %s of %q.", english.Plural(q.Messages, "message"), q.Name)
-	result, err := transferSaved(ctx, q.broker, name, live, target, progress)
+	result, err := transferSaved(ctx, q.broker, name, liveBroker, target, progress)
 	// The saved count of a stream includes entries that are not messages.
 	count.Saved -= q.TrackingEntries
 	count.addTransfer(result)

@@ -10,9 +10,9 @@ import (
 )
 
 // Prune deletes the cluster's oldest archives until keep of them remain. added is the name that
-// [Directory.Add] has just returned. Prune neither counts nor deletes a file unless it is proven to be a
+// directory.Add has just returned. Prune neither counts nor deletes a file unless it is proven to be a
 // complete and intact archive of this cluster.
-func (d *Directory) Prune(ctx context.Context, added string, keep int, progress progress.Func) error {
+func (d *directory) Prune(ctx context.Context, added string, keep int, progress progress.Func) error {
 	archives, err := d.list(time.Now())
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func (d *Directory) Prune(ctx context.Context, added string, keep int, progress 
 }
 
 // verify returns an error unless an archive is intact.
-func (d *Directory) verify(ctx context.Context, a storedArchive) error {
+func (d *directory) verify(ctx context.Context, a storedArchive) error {
 	file, err := d.open(ctx, a)
 	if err != nil {
 		return err

@@ -32,20 +32,20 @@ const maxUntrustedMemory = 8 << 30
 // sandboxes to all, so that the caller can close them even after an error.
 func (a *Archive) unpack(
 	ctx context.Context, all *sandboxes, progress progress.Func, open func(node string) (*sandbox, error),
-) (Manifest, error) {
+) error {
 	for _, node := range a.Nodes {
 		s, err := open(node)
 		if err != nil {
-			return Manifest{}, err
+			return err
 		}
 		*all = append(*all, s)
 		counter := progress.CountBytes("Unpacking " + node)
 		err = s.fill(ctx, func(to io.Writer) error { return a.copyVolume(node, io.MultiWriter(to, counter)) })
 		if err != nil {
-			return Manifest{}, err
+			return err
 		}
 	}
-	return a.Manifest, nil
+	return nil
 }
 
 // assignment specifies, for a restore of the given sandboxes, which node keeps the metadata (the base node)
@@ -92,8 +92,7 @@ func (a *Archive) fillVolumes(
 		return s, nil
 	}
 	start := time.Now()
-	m, err := a.unpack(ctx, &all, progress, createSandbox)
-	if err != nil {
+	if err := a.unpack(ctx, &all, progress, createSandbox); err != nil {
 		return nil, err
 	}
 	// Empty nodes discover the cluster through its seed nodes, and form a new cluster if no seed has data. If
@@ -110,16 +109,16 @@ func (a *Archive) fillVolumes(
 	// copy all data several times, so the horizon is extended by a multiple of the time that unpacking took.
 	const unpackTimeFactor = 20
 	state = &checkpoint{
-		Report:  Report{Manifest: m},
+		Report:  Report{Manifest: a.Manifest},
 		Horizon: time.Now().Add(minRestoreTimeout + unpackTimeFactor*time.Since(start)),
 		VHost:   "warren-restore-" + strings.ToLower(a.ID),
 	}
-	assigned := m.assignment(all, state.Horizon)
+	assigned := a.assignment(all, state.Horizon)
 
 	// The nodes boot one at a time to save memory. The base node is last, because only its metadata survives,
 	// and that metadata must include the holding queues of the other nodes. A holding queue is a temporary
 	// queue that protects messages from expiring until the cluster is complete.
-	baseIndex := slices.IndexFunc(all, func(s *sandbox) bool { return s.Name == m.Base })
+	baseIndex := slices.IndexFunc(all, func(s *sandbox) bool { return s.Name == a.Base })
 	bootOrder := slices.Concat(all[:baseIndex], all[baseIndex+1:], all[baseIndex:baseIndex+1])
 	var holdingQueues []string
 	for _, s := range bootOrder {
@@ -138,8 +137,8 @@ func (a *Archive) fillVolumes(
 			return nil, fmt.Errorf("preparing %s for the cluster: %w", s.Name, err)
 		}
 		holdingQueues = append(holdingQueues, records...)
-		state.recordSealed(nodeSurvey.Queues, sealed, s.Name == m.Base)
-		if s.Name == m.Base {
+		state.recordSealed(nodeSurvey.Queues, sealed, s.Name == a.Base)
+		if s.Name == a.Base {
 			state.Report.recordDeleted(nodeSurvey.Queues)
 		}
 	}
@@ -240,13 +239,13 @@ func (h Header) checkCompatible(
 // that the nodes ran is used.
 func (a *Archive) unpackTemporary(
 	ctx context.Context, all *sandboxes, docker *engine.Client, image string, progress progress.Func,
-) (Manifest, error) {
+) error {
 	image, err := a.sandboxImage(ctx, docker, image, progress)
 	if err != nil {
-		return Manifest{}, err
+		return err
 	}
 	if err := a.checkDiskSpace(ctx, docker, image, "", a.Nodes); err != nil {
-		return Manifest{}, err
+		return err
 	}
 	memory := a.Memory
 	if !a.Signed && (memory == 0 || memory > maxUntrustedMemory) {
@@ -257,26 +256,29 @@ func (a *Archive) unpackTemporary(
 	})
 }
 
-// Rehearse performs a test restore on an engine. It does not affect anything that runs there, and leaves
-// nothing behind. The report counts the saved messages, none of which expires during a rehearsal. If image
-// is empty, the image that the nodes ran is used.
-func (a *Archive) Rehearse(
-	ctx context.Context, docker *engine.Client, image string, progress progress.Func,
-) (report Report, err error) {
+// Rehearse performs a test restore on this machine's Docker engine. It does not affect anything that runs
+// there, and leaves nothing behind. The report counts the saved messages, none of which expires during a
+// rehearsal. Rehearse returns an error if a message is unaccounted for, or if the archive is missing durable
+// queues and acceptPartial is false.
+func (a *Archive) Rehearse(ctx context.Context, acceptPartial bool, o RestoreOptions) (err error) {
+	docker, err := engine.Connect(topology.Host{})
+	if err != nil {
+		return err
+	}
+	defer docker.Close()
 	var all sandboxes
 	defer all.close(&err)
 	start := time.Now()
-	m, err := a.unpackTemporary(ctx, &all, docker, image, progress)
-	if err != nil {
-		return report, err
+	if err := a.unpackTemporary(ctx, &all, docker, o.Image, o.Progress); err != nil {
+		return err
 	}
 	unpacked := time.Now()
-	report.Manifest = m
+	report := Report{Manifest: a.Manifest}
 	for _, s := range all {
-		progress.Printf("Booting %s in isolation.", s.Name)
-		nodeSurvey, err := s.boot(ctx, a.files, m.assignment(all, time.Now()))
+		o.Progress.Printf("Booting %s in isolation.", s.Name)
+		nodeSurvey, err := s.boot(ctx, a.files, a.assignment(all, time.Now()))
 		if err != nil {
-			return report, err
+			return err
 		}
 		report.addNode(s.Name, nodeSurvey)
 		for _, q := range nodeSurvey.Queues {
@@ -291,13 +293,17 @@ func (a *Archive) Rehearse(
 			}
 		}
 		if err := s.Close(); err != nil {
-			return report, err
+			return err
 		}
 	}
 	if len(a.StackFiles()) > 0 { // Without the stack's files, only individual queues can be restored.
-		report.EstimateSeconds = estimateRestoreTime(m, unpacked.Sub(start), time.Since(unpacked)).Seconds()
+		estimate := estimateRestoreTime(a.Manifest, unpacked.Sub(start), time.Since(unpacked))
+		report.EstimateSeconds = estimate.Seconds()
 	}
-	return report, nil
+	if err := o.conclude(report); err != nil || acceptPartial {
+		return err
+	}
+	return a.checkComplete()
 }
 
 // estimateRestoreTime returns the expected duration of a restore, given how long the rehearsal took to

@@ -1,6 +1,5 @@
-// Package renew replaces the certificates of a running stack, and changes nothing else. It does not run
-// Pulumi or read the stack's settings. Each new certificate is modeled on the installed certificate that it
-// replaces.
+// Package renew replaces the certificates of a running stack, and changes nothing else. It does not deploy
+// the stack. Each new certificate is modeled on the installed certificate that it replaces.
 package renew
 
 import (
@@ -20,15 +19,15 @@ import (
 	"warren/topology/certificate"
 )
 
-// Renewal describes where new certificates come from.
+// Renewal describes where new certificates come from. [Prepare] creates it.
 type Renewal struct {
-	// Authority is the stack's own CA, or nil if it has none.
-	Authority *certificate.Authority
-	// Own is the certificate that the operator provided, with its key. It may be empty. It replaces the
-	// installed certificates that the stack's CA did not issue. The caller must have validated it.
-	Own certificate.Pair
-	// Force installs Own even if the installed certificate expires later than Own does.
-	Force bool
+	// authority is the stack's own CA, or nil if it has none.
+	authority *certificate.Authority
+	// own is the certificate that the operator provided, with its key. It may be empty. It replaces the
+	// installed certificates that the stack's CA did not issue.
+	own certificate.Pair
+	// force installs own even if the installed certificate expires later than own does.
+	force bool
 }
 
 // Result is the state of one certificate after a renewal.
@@ -147,18 +146,18 @@ func (r Renewal) replaceFile(ctx context.Context, c *cluster.Cluster, t *task) e
 // successor returns the certificate that replaces an installed certificate, and reports whether it should
 // be installed now.
 func (r Renewal) successor(installed *x509.Certificate, now time.Time) (certificate.Pair, bool, error) {
-	if r.Authority != nil && r.Authority.HasIssued(installed) {
-		return r.Authority.Renew(installed, now)
+	if r.authority != nil && r.authority.HasIssued(installed) {
+		return r.authority.Renew(installed, now)
 	}
-	if r.Own.Chain == "" {
+	if r.own.Chain == "" {
 		return certificate.Pair{}, false, nil
 	}
-	own, err := parseLeaf(r.Own.Chain)
+	own, err := parseLeaf(r.own.Chain)
 	if err != nil {
 		return certificate.Pair{}, false, err
 	}
-	isForced := r.Force && !own.Equal(installed)
-	return r.Own, isForced || own.NotAfter.After(installed.NotAfter), nil
+	isForced := r.force && !own.Equal(installed)
+	return r.own, isForced || own.NotAfter.After(installed.NotAfter), nil
 }
 
 func parseLeaf(text string) (*x509.Certificate, error) {

@@ -87,9 +87,6 @@ func (s *backupFixture) requireDown() {
 	}
 }
 
-// filesDoNotMatch is part of the warning that `warren restore --state` prints for outdated settings.
-const filesDoNotMatch = "files do not match the cluster"
-
 //cluster:long
 func TestADamagedOrLostStateIsRepaired(t *testing.T) {
 	otherEngine := "DOCKER_HOST=" + startLab(t, "sta", 1).Hosts[0].Engine
@@ -123,7 +120,7 @@ func TestADamagedOrLostStateIsRepaired(t *testing.T) {
 		s.loseWorkstation()
 		s.mustFail("add --state", s.archiveCommand("restore", "old")...)
 		s.withEnv(otherEngine).mustFail("was not found", restoreState...)
-		assert.NotContains(s.t, s.run(restoreState...), filesDoNotMatch)
+		s.run(restoreState...)
 	})
 
 	s.step("the adopted containers can be changed", func() {
@@ -137,18 +134,18 @@ func TestADamagedOrLostStateIsRepaired(t *testing.T) {
 
 	s.repairStep("an old backup, with the current project and passphrase", func() {
 		s.run("warren", "pulumi", "stack", "rm", "--force", "--yes", "--preserve-config")
-		assert.NotContains(s.t, s.run(restoreState...), filesDoNotMatch)
+		s.run(restoreState...)
 	})
 
 	s.repairStep("an old backup and nothing else", func() {
 		s.loseWorkstation()
-		assert.Contains(s.t, s.run(restoreState...), filesDoNotMatch)
+		s.mustFail("files do not match the cluster", restoreState...)
 		s.mustFail("classic-on-new-node", "warren", "up", "--yes")
 		s.mustFail("is protected", "warren", "down")
 		set("nodes", "5")
-		assert.Contains(s.t, s.run(restoreState...), "change users")
+		s.mustFail("change users", restoreState...)
 		setPassword()
-		assert.NotContains(s.t, s.run(restoreState...), filesDoNotMatch)
+		s.run(restoreState...)
 	})
 
 	s.step("no message is lost, and an unprotected stack can be deleted despite a damaged state", func() {
@@ -187,11 +184,11 @@ func TestTheStateOfAStackOnHostsIsRepaired(t *testing.T) {
 		s.mustFail("cannot be replaced", "warren", "up", "--", "--replace", "**::ca")
 		s.deleteFromState("ca")
 		s.mustFail("`warren restore ARCHIVE --state`", "warren", "up")
-		assert.NotContains(s.t, s.run(restoreState...), filesDoNotMatch)
+		s.run(restoreState...)
 	})
 	s.repairStep("only a backup and its key are left", func() {
 		s.loseWorkstation()
-		assert.NotContains(s.t, s.run(restoreState...), filesDoNotMatch)
+		s.run(restoreState...)
 	})
 	assert.Zero(t, s.drainAndCheck(l, nil, "orders", "classic").Lost.Count)
 	s.requireDown()

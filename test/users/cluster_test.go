@@ -74,7 +74,7 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 
 	t.Log("a user that is no longer in the definitions is removed")
 	require.NoError(t, s.Unset(passwordsSetting))
-	declare(t, withNewPassword, "queues: []", live.Options{Prune: true})
+	declare(t, withNewPassword, "queues: []", live.Options{Prune: true, WholeStack: true})
 	assert.ErrorIs(t, logIn(t, outputsAfter.AMQPURL, outputsAfter), amqp.ErrCredentials)
 	s.Destroy()
 	s.AssertNothingLeft()

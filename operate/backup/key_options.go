@@ -1,10 +1,9 @@
-package main
+package backup
 
 import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -14,18 +13,29 @@ import (
 	"filippo.io/age"
 
 	"warren/internal/atomicfile"
+	"warren/internal/progress"
 	"warren/internal/project"
-	"warren/operate/backup"
 )
 
-// keyFileOrDefault returns the path of the key file: the value of --key, or else the default.
-func (f *archiveFlags) keyFileOrDefault() string {
-	return cmp.Or(f.keyPath, filepath.Join(project.Home(), "backup.key"))
+// KeyOptions selects the key with which an archive is written or read. The zero value selects the stack's
+// backup key for writing, and the default key file for reading.
+type KeyOptions struct {
+	// File contains age private keys. The default is ~/.warren/backup.key.
+	File string
+	// Recipients contains the age public keys to encrypt to, instead of the keys in File.
+	Recipients []string
+	// Change allows the stack's backup key to be replaced.
+	Change bool
+}
+
+// path returns the path of the key file.
+func (o *KeyOptions) path() string {
+	return cmp.Or(o.File, filepath.Join(project.Home(), "backup.key"))
 }
 
 // identities returns the private keys in the key file.
-func (f *archiveFlags) identities() ([]age.Identity, error) {
-	file, err := os.Open(f.keyFileOrDefault())
+func (o *KeyOptions) identities() ([]age.Identity, error) {
+	file, err := os.Open(o.path())
 	if err != nil {
 		return nil, fmt.Errorf("%w: use --key to name the file that contains the archive's key", err)
 	}
@@ -33,19 +43,17 @@ func (f *archiveFlags) identities() ([]age.Identity, error) {
 	identities, err := age.ParseIdentities(file)
 	if err != nil { // The error is not shown, because it may quote a key.
 		return nil,
-			fmt.Errorf("%s is not an age key file: its lines must begin with AGE-SECRET-KEY-1", f.keyFileOrDefault())
+			fmt.Errorf("%s is not an age key file: its lines must begin with AGE-SECRET-KEY-1", o.path())
 	}
 	return identities, nil
 }
 
-// givenKey returns the public keys from --recipient, or else those of the private keys in the key file. The
-// result is empty if there is neither. Despite its name, a backup.Key can hold several keys: it maps each
-// public key to a secret for signing archives. That secret is derived from the private key, so it is empty
-// for a key from --recipient.
-func (f *archiveFlags) givenKey() (backup.Key, error) {
-	if len(f.recipients) > 0 {
-		key := backup.Key{}
-		for _, text := range f.recipients {
+// givenKey returns the public keys in o.Recipients, or else those of the private keys in the key file. The
+// result is empty if there is neither.
+func (o *KeyOptions) givenKey() (keySet, error) {
+	if len(o.Recipients) > 0 {
+		key := keySet{}
+		for _, text := range o.Recipients {
 			recipient, err := age.ParseX25519Recipient(strings.TrimSpace(text))
 			if err != nil { // The value is not shown, because it may be a private key.
 				return nil, errors.New("--recipient needs an age public key, which begins with age1")
@@ -54,61 +62,61 @@ func (f *archiveFlags) givenKey() (backup.Key, error) {
 		}
 		return key, nil
 	}
-	identities, err := f.identities()
+	identities, err := o.identities()
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	return backup.KeyOf(identities...), nil
+	return keySetOf(identities...), nil
 }
 
 // backupKey returns the key to encrypt a backup with. archive is the path that the backup will be written
-// to. current is the key that the stack already has, if any, and is only replaced with --change-key. A new
-// key is generated only if none is given, and either the stack has no key yet or --change-key is set.
-func (f *archiveFlags) backupKey(out io.Writer, current backup.Key, archive string) (backup.Key, error) {
-	given, err := f.givenKey()
+// to. current is the key that the stack already has, if any, and is only replaced with o.Change. A new
+// key is generated only if none is given, and either the stack has no key yet or o.Change is set.
+func (o *KeyOptions) backupKey(progress progress.Func, current keySet, archive string) (keySet, error) {
+	given, err := o.givenKey()
 	if err != nil {
 		return nil, err
 	}
 	key := given
-	if len(current) > 0 && !f.changeKey {
-		key, err = f.keepCurrentKey(current, given)
+	if len(current) > 0 && !o.Change {
+		key, err = o.keepCurrentKey(current, given)
 		if err != nil {
 			return nil, err
 		}
 	}
-	if !f.changeKey && isArchiveForOtherKey(archive, key) {
+	if !o.Change && isArchiveForOtherKey(archive, key) {
 		return nil, fmt.Errorf("%s is encrypted to another key, and was not overwritten. Name another file, use "+
 			"--key to name the key of that archive, or add --change-key", archive)
 	}
 	if len(key) == 0 {
-		key, err = createKey(f.keyFileOrDefault())
+		key, err = createKey(o.path())
 		if err != nil {
 			return nil, err
 		}
-		fmt.Fprintf(out, "Created the key %s. Store it separately from the cluster and the archives: no "+
-			"archive can be read without it, and later backups do not need it.\n", f.keyFileOrDefault())
+		progress.Printf("Created the key %s. Store it separately from the cluster and the archives: no "+
+			"archive can be read without it, and later backups do not need it.", o.path())
 	}
-	fmt.Fprintf(out, "The archive is encrypted to the stack's backup key, %s.\n", key)
+	progress.Printf("The archive is encrypted to the stack's backup key, %s.", key)
 	return key, nil
 }
 
 // keepCurrentKey returns the stack's current key, completed with any signing secrets that given has for the
-// same public keys. It returns an error if the command line specifies a different key.
-func (f *archiveFlags) keepCurrentKey(current, given backup.Key) (backup.Key, error) {
-	matching := backup.Key{}
+// same public keys. It returns an error if the options specify a different key.
+func (o *KeyOptions) keepCurrentKey(current, given keySet) (keySet, error) {
+	matching := keySet{}
 	for public, secret := range given {
 		if _, known := current[public]; known {
 			matching[public] = secret
 		}
 	}
 	// One matching key is enough, because a key file may also contain old keys. A mismatch is only an error if
-	// --key was given, because the default key file may belong to another stack.
-	differs := f.keyPath != "" && len(given) > 0 && len(matching) == 0
-	if len(f.recipients) > 0 {
-		differs = !slices.Equal(given.PublicKeys(), current.PublicKeys())
+	// a file was named, because the default key file may belong to another stack.
+	differs := o.File != "" && len(given) > 0 && len(matching) == 0
+	if len(o.Recipients) > 0 {
+		differs = !slices.Equal(given.publicKeys(), current.publicKeys())
 	}
 	if differs {
 		return nil, fmt.Errorf("the stack's backup key is %s, but the command line specifies %s. Omit --key and "+
@@ -119,48 +127,46 @@ func (f *archiveFlags) keepCurrentKey(current, given backup.Key) (backup.Key, er
 
 // isArchiveForOtherKey reports whether the named file is an existing archive that is encrypted to a
 // different key.
-func isArchiveForOtherKey(name string, key backup.Key) bool {
+func isArchiveForOtherKey(name string, key keySet) bool {
 	info, err := os.Lstat(name)
-	if name == "-" || err != nil || !info.Mode().IsRegular() {
+	if name == stdio || err != nil || !info.Mode().IsRegular() {
 		return false
 	}
-	file, err := backup.OpenFile(name)
+	file, err := openFile(name)
 	if err != nil {
 		return true // A file that cannot be read must not be overwritten.
 	}
 	defer file.Close()
-	return key.IsForOtherKey(file)
+	return key.isForOtherKey(file)
 }
 
-// recoveryKey returns the key for the archive that `warren recover` writes. That command has to decrypt the
+// recoveryKey returns the key for the archive that [Recover] writes. A recovery has to decrypt the
 // archive again, so it needs a private key. If the key file is not on this machine, recoveryKey creates a
-// key for this archive only, and sets f.keyPath to the new file. Whether or not it creates a key, the
+// key for this archive only, and sets o.File to the new file. Whether or not it creates a key, the
 // stack's key (current) can decrypt the archive too, and remains the key for later backups.
-func (f *archiveFlags) recoveryKey(
-	out io.Writer, current backup.Key, archive string,
-) (backup.Key, error) {
+func (o *KeyOptions) recoveryKey(progress progress.Func, current keySet, archive string) (keySet, error) {
 	if len(current) == 0 {
-		return f.backupKey(out, current, archive)
+		return o.backupKey(progress, current, archive)
 	}
-	given, err := f.givenKey()
+	given, err := o.givenKey()
 	if err != nil {
 		return nil, err
 	}
 	if len(given) == 0 {
-		f.keyPath = archive + ".key"
-		given, err = createKey(f.keyPath)
+		o.File = archive + ".key"
+		given, err = createKey(o.File)
 		if err != nil {
 			return nil, err
 		}
-		fmt.Fprintf(out,
+		progress.Printf(
 			"The stack's backup key is not on this machine. Created %s, which decrypts this archive only. "+
-				"Delete it when the cluster is running again: the stack's key can read the archive too.\n", f.keyPath)
+				"Delete it when the cluster is running again: the stack's key can read the archive too.", o.File)
 	}
 	return current.With(given), nil
 }
 
 // createKey writes a new private key into a file that does not exist yet.
-func createKey(name string) (backup.Key, error) {
+func createKey(name string) (keySet, error) {
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, err
@@ -176,5 +182,5 @@ func createKey(name string) (backup.Key, error) {
 	if err != nil {
 		return nil, err
 	}
-	return backup.KeyOf(identity), nil
+	return keySetOf(identity), nil
 }

@@ -109,7 +109,7 @@ func (p *parser) checkVHostReference(e entry) {
 // the entry that uses the name, and relation is the phrase for that use in the error message, such as
 // "routes to".
 func (p *parser) checkReference(kind Kind, position Position, referrer ID, relation, name string) {
-	if kind == Exchange && IsPredeclared(name) ||
+	if kind == Exchange && isPredeclared(name) ||
 		p.isDefined(ID{Kind: kind, VHost: referrer.VHost, Name: name}) {
 		return
 	}

@@ -39,7 +39,7 @@ func FromExport(definitions, vhosts, exchanges []byte) (*Application, error) {
 		}
 		for _, properties := range entries {
 			for _, item := range s.Normalize(Item{Properties: s.knownProperties(properties)}) {
-				if !item.IsInternal() {
+				if !item.isInternal() {
 					seen[item.ID] = item
 				}
 			}
@@ -58,7 +58,7 @@ func (s section) knownProperties(properties map[string]any) map[string]any {
 		if !ok || raw == nil {
 			continue
 		}
-		data := normalizeNumbers(raw)
+		data := mapScalars(raw, NormalizeNumber)
 		if converted, ok := f.convert(data); ok {
 			data = converted
 		}
@@ -100,8 +100,8 @@ var predeclared = []string{
 	"amq.rabbitmq.event",
 }
 
-// IsPredeclared reports whether RabbitMQ creates the exchange itself.
-func IsPredeclared(exchange string) bool { return slices.Contains(predeclared, exchange) }
+// isPredeclared reports whether RabbitMQ creates the exchange itself.
+func isPredeclared(exchange string) bool { return slices.Contains(predeclared, exchange) }
 
 // federationPrefix is the name prefix of the internal queues and exchanges of the federation plugin.
 const federationPrefix = "federation: "
@@ -157,23 +157,10 @@ func (a *Application) Portable(reserved []string, internalUserTag string) *Appli
 func (a *Application) hasBothEnds(binding Item) bool {
 	exists := func(kind Kind, name string) bool {
 		_, declared := a.Find(ID{Kind: kind, VHost: binding.VHost, Name: name})
-		return declared || kind == Exchange && IsPredeclared(name)
+		return declared || kind == Exchange && isPredeclared(name)
 	}
 	return exists(Exchange, binding.Text("source")) &&
 		exists(Kind(binding.Text("destination_type")), binding.Text("destination"))
-}
-
-// BindingsOf converts a queue's bindings, as listed by the management API, to items. It omits the implicit
-// binding to the default exchange.
-func BindingsOf(listed []map[string]any) []Item {
-	section := sectionOf(Binding)
-	var items []Item
-	for _, properties := range listed {
-		if Text(properties["source"]) != "" {
-			items = append(items, section.Normalize(Item{Properties: section.knownProperties(properties)})...)
-		}
-	}
-	return items
 }
 
 // WithDestination returns a copy of the binding that routes to another queue.

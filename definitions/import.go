@@ -84,7 +84,7 @@ func Import(old *Application, target Target, existing *Application) Imported {
 	// The items are in declaration order, so each item refers only to earlier items.
 	for _, item := range old.Items {
 		// Work on a deep copy, because the conversion modifies the properties.
-		item.Properties, _ = mapStrings(item.Properties, func(s string) string { return s }).(map[string]any)
+		item.Properties, _ = mapScalars(item.Properties, func(s string) string { return s }).(map[string]any)
 		if !item.BelongsToMigration() && m.convert(&item) {
 			m.keep(item)
 		}
@@ -134,7 +134,7 @@ func (m *importer) skip(item Item, reason string) bool {
 func (m *importer) willExist(id ID) bool {
 	_, kept := m.kept[id]
 	_, exists := m.existing.Find(id)
-	return kept || exists || id.Kind == Exchange && IsPredeclared(id.Name) ||
+	return kept || exists || id.Kind == Exchange && isPredeclared(id.Name) ||
 		id == ID{Kind: VHost, Name: topology.DefaultVirtualHost}
 }
 

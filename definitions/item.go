@@ -84,10 +84,7 @@ type Item struct {
 }
 
 // Text returns a string property, or "" if the property is missing or not a string.
-func (i Item) Text(key string) string {
-	value, _ := i.Properties[key].(string)
-	return value
-}
+func (i Item) Text(key string) string { return Text(i.Properties[key]) }
 
 // Object returns a map property, or nil if the property is missing or not a map.
 func (i Item) Object(key string) map[string]any {
@@ -96,10 +93,7 @@ func (i Item) Object(key string) map[string]any {
 }
 
 // QueueType returns the type of a queue, or "" if the definition does not specify one.
-func (i Item) QueueType() string {
-	value, _ := i.Object("arguments")[topology.QueueTypeArgument].(string)
-	return value
-}
+func (i Item) QueueType() string { return Text(i.Object("arguments")[topology.QueueTypeArgument]) }
 
 // Application is a set of definitions, read from files or from a cluster. Items is sorted in declaration
 // order, and its IDs are unique.

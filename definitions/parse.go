@@ -276,7 +276,7 @@ func (p *parser) accept(e entry) {
 	}
 	// A file exported from RabbitMQ contains internal definitions, which an application cannot declare. Skip
 	// them.
-	if e.IsInternal() {
+	if e.isInternal() {
 		if p.lenient && e.Kind == GlobalParameter {
 			p.notes = append(p.notes, Note{Subject: e.String(), Text: "belongs to the old cluster: " + notImported})
 		}

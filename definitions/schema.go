@@ -288,9 +288,9 @@ func (i Item) BelongsToMigration() bool {
 // IsMigrationName reports whether a name matches [MigrationPattern].
 func IsMigrationName(name string) bool { return migrationNameRegexp.MatchString(name) }
 
-// IsInternal reports whether the item belongs to RabbitMQ or Warren, and therefore cannot be declared by an
+// isInternal reports whether the item belongs to RabbitMQ or Warren, and therefore cannot be declared by an
 // application.
-func (i Item) IsInternal() bool {
+func (i Item) isInternal() bool {
 	switch i.Kind {
 	case GlobalParameter:
 		return i.Name == "cluster_name" || i.Name == "cluster_tags" || i.Name == OwnersParameter ||
@@ -299,7 +299,7 @@ func (i Item) IsInternal() bool {
 	case User:
 		return i.Name == topology.BackupKeyUsername
 	case Exchange:
-		return i.Name == "" || IsPredeclared(i.Name)
+		return i.Name == "" || isPredeclared(i.Name)
 	default:
 		return false
 	}
@@ -460,26 +460,6 @@ func NormalizeNumber(data any) any {
 		}
 	}
 	return data
-}
-
-// normalizeNumbers applies NormalizeNumber recursively to a value that was decoded from JSON.
-func normalizeNumbers(data any) any {
-	switch v := data.(type) {
-	case map[string]any:
-		object := make(map[string]any, len(v))
-		for key, inner := range v {
-			object[key] = normalizeNumbers(inner)
-		}
-		return object
-	case []any:
-		list := make([]any, len(v))
-		for i, inner := range v {
-			list[i] = normalizeNumbers(inner)
-		}
-		return list
-	default:
-		return NormalizeNumber(data)
-	}
 }
 
 // FileSchema returns the JSON Schema of a definitions file.

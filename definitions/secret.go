@@ -58,11 +58,7 @@ func (a *Application) ExpandSecrets(lookup func(string) (string, bool)) (*Applic
 		if item.Kind != Parameter {
 			continue
 		}
-		properties := map[string]any{}
-		for key, v := range item.Properties {
-			properties[key] = mapStrings(v, expand)
-		}
-		expanded.Items[i].Properties = properties
+		expanded.Items[i].Properties, _ = mapScalars(item.Properties, expand).(map[string]any)
 	}
 	if len(missing) > 0 {
 		slices.Sort(missing)
@@ -84,23 +80,24 @@ func (a *Application) Redact(text string) string {
 	return strings.NewReplacer(pairs...).Replace(text)
 }
 
-// mapStrings returns a deep copy of v in which f has been applied to every string, except for map keys.
-func mapStrings(v any, f func(string) string) any {
+// mapScalars returns a deep copy of v in which f has been applied to every scalar of type T, except for map
+// keys.
+func mapScalars[T any](v any, f func(T) T) any {
 	switch v := v.(type) {
-	case string:
-		return f(v)
 	case []any:
 		result := make([]any, len(v))
 		for i, element := range v {
-			result[i] = mapStrings(element, f)
+			result[i] = mapScalars(element, f)
 		}
 		return result
 	case map[string]any:
 		result := map[string]any{}
 		for key, inner := range v {
-			result[key] = mapStrings(inner, f)
+			result[key] = mapScalars(inner, f)
 		}
 		return result
+	case T:
+		return f(v)
 	default:
 		return v
 	}
@@ -134,7 +131,7 @@ func hidePassword(address, variable string) string {
 
 // WithoutPasswords returns a copy of value in which the passwords in URIs are replaced with ${variable}.
 func WithoutPasswords(value any, variable string) any {
-	return mapStrings(value, func(s string) string {
+	return mapScalars(value, func(s string) string {
 		if !strings.HasPrefix(s, "amqp") {
 			return s
 		}

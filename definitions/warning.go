@@ -116,7 +116,7 @@ func (a *Application) defaultQueueType(vhost string) string {
 // hasExchange reports whether an exchange is either defined or built in.
 func (a *Application) hasExchange(vhost, name string) bool {
 	_, declared := a.Find(ID{Kind: Exchange, VHost: vhost, Name: name})
-	return declared || name == "" || IsPredeclared(name)
+	return declared || name == "" || isPredeclared(name)
 }
 
 // maxWarnings is the number of warnings that are shown in full. Further warnings are only counted.

@@ -60,7 +60,8 @@ No message is lost, but some may be delivered twice. You can interrupt the comma
 	command.Flags().BoolVar(&flags.acceptChanges, "accept-changes", false,
 		"move even if messages will expire, be dead-lettered or be routed differently")
 	registerCompletion(command, "type", cobra.FixedCompletions(
-		[]string{cluster.Classic, cluster.Quorum, cluster.Stream}, cobra.ShellCompDirectiveNoFileComp))
+		[]string{topology.ClassicQueue, topology.QuorumQueue, topology.StreamQueue},
+		cobra.ShellCompDirectiveNoFileComp))
 	return command
 }
 

@@ -15,9 +15,6 @@ import (
 // This file contains the functions that other packages use to work with a cluster's definitions directly,
 // without a definitions file.
 
-// Path escapes the names and joins them into a management API path, relative to /api/.
-func Path(names ...string) string { return pathOf(names...) }
-
 // Outputs returns the outputs of the stack. For a [Remote], they contain only the user and the addresses.
 func (s *State) Outputs() topology.Outputs { return s.cluster.Outputs() }
 
@@ -49,10 +46,6 @@ func (s *State) List(ctx context.Context, path string, into any) error {
 func (s *State) Post(ctx context.Context, path string, body, into any) error {
 	return s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, changeTimeout, http.MethodPost, path, body, into)
 }
-
-// Delete deletes a resource through the management API without any safety checks. It is not an error if the
-// resource does not exist.
-func (s *State) Delete(ctx context.Context, path string) error { return s.delete(ctx, path) }
 
 // Declare creates or changes items in an order that loses no messages. The items are not recorded as coming
 // from the definitions files, so pruning leaves them alone. Declare does not update State.Actual.

@@ -206,7 +206,7 @@ func (s *State) GrantAdministrator(ctx context.Context) error {
 			continue
 		}
 		err := s.send(ctx, request{
-			method: http.MethodPut, path: pathOf("permissions", vhost.Name, administrator), body: fullAccess})
+			method: http.MethodPut, path: Path("permissions", vhost.Name, administrator), body: fullAccess})
 		if err != nil {
 			return fmt.Errorf("granting %s permissions in vhost %s: %w", administrator, vhost.Name, err)
 		}
@@ -502,7 +502,7 @@ func (s *State) saveOwned(ctx context.Context, owned definitions.Owned) error {
 		return nil
 	}
 	value := map[string]any{"name": definitions.OwnersParameter, "value": owned}
-	path := pathOf("global-parameters", definitions.OwnersParameter)
+	path := Path("global-parameters", definitions.OwnersParameter)
 	err := s.send(context.WithoutCancel(ctx), request{method: http.MethodPut, path: path, body: value})
 	if err != nil {
 		return fmt.Errorf("recording the declared definitions: %w", err)

@@ -175,7 +175,7 @@ func (s *State) usesOfQueue(
 	queue.Messages = unknownCount // The response omits this field if there are no statistics.
 	// Do not use ?columns= here. RabbitMQ would return an empty list instead of an object for a queue that has
 	// no statistics yet.
-	exists, err := s.Find(ctx, pathOf("queues", id.VHost, id.Name), &queue)
+	exists, err := s.Find(ctx, Path("queues", id.VHost, id.Name), &queue)
 	if err != nil {
 		return nil, fmt.Errorf("inspecting %s: %w", id, err)
 	}
@@ -210,7 +210,7 @@ func (s *State) usesOfExchange(
 	ctx context.Context, id definitions.ID, removing map[definitions.ID]bool,
 ) ([]string, error) {
 	var outgoing []struct{}
-	path := pathOf("exchanges", id.VHost, id.Name, "bindings", "source")
+	path := Path("exchanges", id.VHost, id.Name, "bindings", "source")
 	if err := s.Get(ctx, path, &outgoing); err != nil {
 		return nil, fmt.Errorf("inspecting %s: %w", id, err)
 	}
@@ -285,7 +285,7 @@ func (s *State) countQueues(
 		Name      string `json:"name"`
 		Exclusive bool   `json:"exclusive"`
 	}
-	if _, err := s.Find(ctx, pathOf("queues", vhost.Name)+"?disable_stats=true", &queues); err != nil {
+	if _, err := s.Find(ctx, Path("queues", vhost.Name)+"?disable_stats=true", &queues); err != nil {
 		return 0, 0, fmt.Errorf("inspecting %s: %w", vhost, err)
 	}
 	for _, queue := range queues {

@@ -31,8 +31,8 @@ type request struct {
 // empty.
 const defaultExchange = "amq.default"
 
-// pathOf escapes the names and joins them into a path relative to /api/.
-func pathOf(names ...string) string {
+// Path escapes the names and joins them into a management API path, relative to /api/.
+func Path(names ...string) string {
 	escaped := make([]string, len(names))
 	for i, name := range names {
 		escaped[i] = url.PathEscape(name)
@@ -65,31 +65,31 @@ func joinTags(tags any) string {
 func itemPath(item definitions.Item) string {
 	switch item.Kind {
 	case definitions.VHost:
-		return pathOf("vhosts", item.Name)
+		return Path("vhosts", item.Name)
 	case definitions.User:
-		return pathOf("users", item.Name)
+		return Path("users", item.Name)
 	case definitions.Permission:
-		return pathOf("permissions", item.VHost, item.Text("user"))
+		return Path("permissions", item.VHost, item.Text("user"))
 	case definitions.TopicPermission:
-		return pathOf("topic-permissions", item.VHost, item.Text("user"))
+		return Path("topic-permissions", item.VHost, item.Text("user"))
 	case definitions.GlobalParameter:
-		return pathOf("global-parameters", item.Name)
+		return Path("global-parameters", item.Name)
 	case definitions.Parameter:
-		return pathOf("parameters", item.Text("component"), item.VHost, item.Text("name"))
+		return Path("parameters", item.Text("component"), item.VHost, item.Text("name"))
 	case definitions.Policy:
-		return pathOf("policies", item.VHost, item.Name)
+		return Path("policies", item.VHost, item.Name)
 	case definitions.OperatorPolicy:
-		return pathOf("operator-policies", item.VHost, item.Name)
+		return Path("operator-policies", item.VHost, item.Name)
 	case definitions.Exchange:
-		return pathOf("exchanges", item.VHost, item.Name)
+		return Path("exchanges", item.VHost, item.Name)
 	case definitions.Queue:
-		return pathOf("queues", item.VHost, item.Name)
+		return Path("queues", item.VHost, item.Name)
 	case definitions.Binding: // All bindings with the same source and destination share one path.
 		destinationKind := "q"
 		if item.Text("destination_type") == "exchange" {
 			destinationKind = "e"
 		}
-		return pathOf("bindings", item.VHost, "e", item.Text("source"), destinationKind, item.Text("destination"))
+		return Path("bindings", item.VHost, "e", item.Text("source"), destinationKind, item.Text("destination"))
 	}
 	panic("live: no path for a " + string(item.Kind))
 }
@@ -152,10 +152,8 @@ func declareRequests(
 // hasUnaddressableName reports whether an exchange, a queue or a binding has a name such as "..", which
 // cannot be used in a path because the path would refer to a different resource.
 func hasUnaddressableName(item definitions.Item) bool {
-	// Queue and Binding are the last two entries of definitions.Kinds.
-	isQueueOrBinding := slices.Index(definitions.Kinds, item.Kind) >= slices.Index(definitions.Kinds,
-		definitions.Queue)
-	return (isQueueOrBinding || item.Kind == definitions.Exchange) &&
+	kinds := []definitions.Kind{definitions.Exchange, definitions.Queue, definitions.Binding}
+	return slices.Contains(kinds, item.Kind) &&
 		slices.ContainsFunc(strings.Split(itemPath(item), "/"), rabbitmq.IsUnaddressable)
 }
 
@@ -169,12 +167,12 @@ func limitRequests(want, existing definitions.Item) []request {
 	current := existing.Object(definitions.KeyLimits)
 	var requests []request
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
-		requests = append(requests, request{method: http.MethodPut, path: pathOf(path, want.Name, name),
+		requests = append(requests, request{method: http.MethodPut, path: Path(path, want.Name, name),
 			body: map[string]any{"value": wanted[name]}})
 	}
 	for _, name := range slices.Sorted(maps.Keys(current)) {
 		if _, ok := wanted[name]; !ok {
-			requests = append(requests, request{method: http.MethodDelete, path: pathOf(path, want.Name, name)})
+			requests = append(requests, request{method: http.MethodDelete, path: Path(path, want.Name, name)})
 		}
 	}
 	return requests
@@ -213,7 +211,7 @@ func (s *State) deleteIncomplete(ctx context.Context, id definitions.ID, declare
 	case err == nil && (queue.Type != topology.QuorumQueue || len(queue.Online()) > 0):
 		return nil
 	case err == nil:
-		err = s.delete(ctx, pathOf("queues", id.VHost, id.Name))
+		err = s.Delete(ctx, Path("queues", id.VHost, id.Name))
 	}
 	if err != nil {
 		return fmt.Errorf("the queue may exist without replicas; delete it before you declare it again: %w", err)
@@ -249,11 +247,12 @@ func (s *State) remove(ctx context.Context, item definitions.Item, removing map[
 			return err
 		}
 	}
-	return s.delete(ctx, itemPath(item)+suffix)
+	return s.Delete(ctx, itemPath(item)+suffix)
 }
 
-// delete sends a DELETE request. It is not an error if the resource does not exist.
-func (s *State) delete(ctx context.Context, path string) error {
+// Delete deletes a resource through the management API without any safety checks. It is not an error if the
+// resource does not exist.
+func (s *State) Delete(ctx context.Context, path string) error {
 	return ignoreNotFound(s.send(ctx, request{method: http.MethodDelete, path: path}))
 }
 
@@ -278,7 +277,7 @@ func (s *State) removeBinding(ctx context.Context, item definitions.Item) error 
 	}
 	for _, binding := range bindings {
 		if definitions.SameBinding(item, binding.RoutingKey, binding.Arguments) {
-			return s.delete(ctx, path+"/"+url.PathEscape(binding.Key))
+			return s.Delete(ctx, path+"/"+url.PathEscape(binding.Key))
 		}
 	}
 	return nil

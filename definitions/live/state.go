@@ -136,7 +136,7 @@ func (s *State) readPlugins(ctx context.Context) error {
 		}
 		// The name is requested too, so that the response always has a field. RabbitMQ encodes an object without
 		// fields as [], which cannot be decoded into a struct.
-		path := pathOf("nodes", s.node.NodeName) + "?columns=name,enabled_plugins"
+		path := Path("nodes", s.node.NodeName) + "?columns=name,enabled_plugins"
 		if err := s.Get(ctx, path, &node); err != nil {
 			return wait.Abort(err)
 		}

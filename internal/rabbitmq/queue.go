@@ -57,6 +57,15 @@ type Queue struct {
 // FullName returns the queue's name together with its virtual host.
 func (q Queue) FullName() QueueName { return QueueName{VHost: q.VHost, Name: q.Name} }
 
+// Setting returns the value of the argument "x-"+name, or the value from the queue's policy if the argument
+// is not set. RabbitMQ uses this precedence for the dead-letter exchange and routing key.
+func (q Queue) Setting(name string) any {
+	if argument, set := q.Arguments["x-"+name]; set {
+		return argument
+	}
+	return q.Policy[name]
+}
+
 // State is the state of a queue in the management API, such as "running", "minority" or "down".
 type State string
 

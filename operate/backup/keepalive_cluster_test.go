@@ -22,6 +22,7 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/messages"
 	"warren/test/livetest"
+	"warren/topology"
 )
 
 //cluster:shared
@@ -34,9 +35,13 @@ func TestQueuesDoNotExpireDuringARestore(t *testing.T) {
 			map[string]any{"x-queue-type": queueType, "x-expires": expires.Milliseconds()})
 		return plan.QueueID{VHost: "/", Name: name}
 	}
-	kept := []plan.QueueID{declare("kept-classic", cluster.Classic), declare("kept-quorum", cluster.Quorum)}
+	kept := []plan.QueueID{
+		declare("kept-classic", topology.ClassicQueue), declare("kept-quorum", topology.QuorumQueue),
+	}
 	// These queues are declared last. Once they have expired, the kept queues would have expired too.
-	controls := []plan.QueueID{declare("idle-classic", cluster.Classic), declare("idle-quorum", cluster.Quorum)}
+	controls := []plan.QueueID{
+		declare("idle-classic", topology.ClassicQueue), declare("idle-quorum", topology.QuorumQueue),
+	}
 
 	err := keepQueuesAlive(t.Context(), c, nil, kept, func(ctx context.Context) error {
 		return wait.Within(ctx, livetest.RecoveryTimeout, time.Second, "the idle queues to expire",
@@ -77,7 +82,7 @@ func TestARestoreStopsWhenItsQueuesCanExpire(t *testing.T) {
 	t.Run("a queue with x-expires", func(t *testing.T) {
 		queue := plan.QueueID{VHost: "/", Name: "keep-alive-expires"}
 		livetest.DeclareQueue(t, c, queue.Name,
-			map[string]any{"x-queue-type": cluster.Classic, "x-expires": 60_000})
+			map[string]any{"x-queue-type": topology.ClassicQueue, "x-expires": 60_000})
 		err := keepQueuesAlive(t.Context(), c, nil, []plan.QueueID{queue}, func(ctx context.Context) error {
 			killKeepAliveShell(t, c)
 			return wait.Sleep(ctx, time.Minute)
@@ -87,7 +92,7 @@ func TestARestoreStopsWhenItsQueuesCanExpire(t *testing.T) {
 
 	t.Run("a queue that never expires", func(t *testing.T) {
 		queue := plan.QueueID{VHost: "/", Name: "keep-alive-permanent"}
-		livetest.DeclareQueue(t, c, queue.Name, map[string]any{"x-queue-type": cluster.Classic})
+		livetest.DeclareQueue(t, c, queue.Name, map[string]any{"x-queue-type": topology.ClassicQueue})
 		err := keepQueuesAlive(t.Context(), c, nil, []plan.QueueID{queue}, func(ctx context.Context) error {
 			killKeepAliveShell(t, c)
 			return wait.Sleep(ctx, 2*time.Second)
@@ -104,7 +109,7 @@ func TestAResumedRestoreReportsAQueueThatHasExpired(t *testing.T) {
 	c := livetest.Open(t)
 	surviving := plan.QueueID{VHost: "/", Name: "resumed-surviving"}
 	expired := plan.QueueID{VHost: "/", Name: "resumed-expired"}
-	livetest.DeclareQueue(t, c, surviving.Name, map[string]any{"x-queue-type": cluster.Classic})
+	livetest.DeclareQueue(t, c, surviving.Name, map[string]any{"x-queue-type": topology.ClassicQueue})
 	state := checkpoint{VHost: "resumed-holding"}
 	for _, id := range []plan.QueueID{surviving, expired} {
 		state.HeldQueues = append(state.HeldQueues, heldQueue{QueueID: id, Done: true})
@@ -127,7 +132,7 @@ func TestAResumedRestoreReportsAnExpiredDeadLetterTarget(t *testing.T) {
 	c := livetest.Open(t)
 	retry := plan.QueueID{VHost: "/", Name: "expired-target-retry"}
 	work := plan.QueueID{VHost: "/", Name: "expired-target-work"}
-	livetest.DeclareQueue(t, c, retry.Name, map[string]any{"x-queue-type": cluster.Classic})
+	livetest.DeclareQueue(t, c, retry.Name, map[string]any{"x-queue-type": topology.ClassicQueue})
 
 	for name, count := range map[string]Count{
 		"interrupted": {Saved: 5, DeadLettered: 5, DeadLetteredTo: map[string]int{work.Name: 5}},
@@ -158,10 +163,10 @@ func TestARestoreNoticesAMissingDeadLetterTarget(t *testing.T) {
 	work := plan.QueueID{VHost: "/", Name: "missing-target-work"}
 	holding := rabbitmq.QueueName{VHost: "/", Name: "missing-target-holding"}
 	livetest.DeclareQueue(t, c, retry.Name, map[string]any{
-		"x-queue-type": cluster.Classic, "x-message-ttl": 1,
+		"x-queue-type": topology.ClassicQueue, "x-message-ttl": 1,
 		"x-dead-letter-exchange": "", "x-dead-letter-routing-key": work.Name,
 	})
-	livetest.DeclareQueue(t, c, holding.Name, map[string]any{"x-queue-type": cluster.Quorum})
+	livetest.DeclareQueue(t, c, holding.Name, map[string]any{"x-queue-type": topology.QuorumQueue})
 	send := func(t *testing.T, method, path string, body any) {
 		require.NoError(t, c.Send(t.Context(), c.Nodes()[0], time.Minute, method, path, body))
 	}
@@ -246,7 +251,7 @@ func TestARestoreNoticesAMissingDeadLetterTarget(t *testing.T) {
 		require.ErrorIs(t, report.Err(), ErrUnaccounted)
 		assert.False(t, state.allReleased())
 
-		livetest.DeclareQueue(t, c, work.Name, map[string]any{"x-queue-type": cluster.Classic})
+		livetest.DeclareQueue(t, c, work.Name, map[string]any{"x-queue-type": topology.ClassicQueue})
 		report, err = state.releaseAll(t.Context(), c, discardCheckpoints{}, nil)
 		require.NoError(t, err)
 		require.NoError(t, report.Err())
@@ -263,11 +268,11 @@ func TestARestoreNoticesADeletedDeadLetterBinding(t *testing.T) {
 	work := plan.QueueID{VHost: "/", Name: "unbound-work"}
 	holding := rabbitmq.QueueName{VHost: "/", Name: "unbound-holding"}
 	livetest.DeclareQueue(t, c, retry.Name, map[string]any{
-		"x-queue-type": cluster.Classic, "x-message-ttl": 1,
+		"x-queue-type": topology.ClassicQueue, "x-message-ttl": 1,
 		"x-dead-letter-exchange": "amq.direct", "x-dead-letter-routing-key": work.Name,
 	})
-	livetest.DeclareQueue(t, c, work.Name, map[string]any{"x-queue-type": cluster.Quorum})
-	livetest.DeclareQueue(t, c, holding.Name, map[string]any{"x-queue-type": cluster.Quorum})
+	livetest.DeclareQueue(t, c, work.Name, map[string]any{"x-queue-type": topology.QuorumQueue})
+	livetest.DeclareQueue(t, c, holding.Name, map[string]any{"x-queue-type": topology.QuorumQueue})
 	send := func(method, path string, body any) {
 		require.NoError(t, c.Send(t.Context(), c.Nodes()[0], time.Minute, method, path, body))
 	}

@@ -69,7 +69,7 @@ func (o OpenOptions) read(ctx context.Context, name string, from io.Reader) (*Ar
 		return nil, err
 	}
 	o.Progress.Printf("Verifying the archive.")
-	a, err := read(ctx, from, identities...)
+	a, err := readArchive(ctx, from, identities...)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}

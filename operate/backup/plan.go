@@ -198,19 +198,13 @@ func (s snapshot) atMostOnceTargets() map[plan.QueueID]bool {
 	targets := map[plan.QueueID]bool{}
 	visited := map[route]bool{}
 	for _, q := range s.queues {
-		setting := func(name string) any {
-			if value, found := q.Arguments["x-"+name]; found {
-				return value
-			}
-			return q.Policy[name]
-		}
-		exchange, deadLetters := setting("dead-letter-exchange").(string)
-		atLeastOnce := q.Type == topology.QuorumQueue && setting("dead-letter-strategy") == "at-least-once" &&
-			setting("overflow") == "reject-publish"
+		exchange, deadLetters := q.Setting("dead-letter-exchange").(string)
+		atLeastOnce := q.Type == topology.QuorumQueue && q.Setting("dead-letter-strategy") == "at-least-once" &&
+			q.Setting("overflow") == "reject-publish"
 		if !deadLetters || atLeastOnce {
 			continue
 		}
-		key, hasKey := setting("dead-letter-routing-key").(string)
+		key, hasKey := q.Setting("dead-letter-routing-key").(string)
 		s.collectReachableQueues(route{vhost: q.VHost, exchange: exchange, key: key, anyKey: !hasKey}, visited,
 			targets)
 	}

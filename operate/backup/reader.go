@@ -50,10 +50,10 @@ type Archive struct {
 	openFiles []*os.File
 }
 
-// read reads and verifies a whole archive. The volumes are read again when they are unpacked, so if from is
-// a file, the caller must keep it open until the archive is closed. Input that cannot be read twice is
-// copied to a temporary file, where it stays encrypted. The archive can be used until ctx ends.
-func read(ctx context.Context, from io.Reader, identities ...age.Identity) (*Archive, error) {
+// readArchive reads and verifies a whole archive. The volumes are read again when they are unpacked, so if
+// from is a file, it must stay open until the archive is closed. Input that cannot be read twice is copied to
+// a temporary file, where it stays encrypted. The archive can be used until ctx ends.
+func readArchive(ctx context.Context, from io.Reader, identities ...age.Identity) (*Archive, error) {
 	a := &Archive{files: map[string][]byte{}, volumeSizes: map[string]int64{}}
 	source, start, seekable := seekableSource(from)
 	if !seekable {

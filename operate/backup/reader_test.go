@@ -150,7 +150,7 @@ func TestArchiveRoundTrip(t *testing.T) {
 	t.Setenv("TMPDIR", temporary)
 	inputs := map[string]io.Reader{"file": bytes.NewReader(archive), "pipe": bytes.NewBuffer(archive)}
 	for name, from := range inputs {
-		a, err := read(t.Context(), from, identity)
+		a, err := readArchive(t.Context(), from, identity)
 		require.NoError(t, err, name)
 		assert.Equal(t, map[string][]byte{"a": {'a'}}, a.StackFiles())
 		// The volumes can be unpacked in any order, and more than once.
@@ -171,7 +171,7 @@ func TestDamageIsDetected(t *testing.T) {
 	content := make([]byte, 200<<10)
 	_, _ = rand.Read(content)
 	read := func(archive []byte, identity age.Identity) error {
-		_, err := read(t.Context(), bytes.NewReader(archive), identity)
+		_, err := readArchive(t.Context(), bytes.NewReader(archive), identity)
 		return err
 	}
 	intact := writeArchive(t, keySetOf(identity), content, "rabbit1")
@@ -196,7 +196,7 @@ func TestDamageIsDetected(t *testing.T) {
 	f.files = []tar.Header{{Name: "stack/a"}}
 	f.contents = map[string]string{"stack/a": "before"}
 	changed := bytes.Replace(f.tar(t), []byte("before"), []byte("after!"), 1)
-	_, err := read(t.Context(), encrypt(t, identity.Recipient(), newCompressor(t)(changed)), identity)
+	_, err := readArchive(t.Context(), encrypt(t, identity.Recipient(), newCompressor(t)(changed)), identity)
 	assert.ErrorContains(t, err, "checksums")
 }
 
@@ -207,7 +207,7 @@ func TestChangeAfterVerificationIsDetected(t *testing.T) {
 	file, err := os.Open(name)
 	require.NoError(t, err)
 	defer file.Close()
-	a, err := read(t.Context(), file, identity)
+	a, err := readArchive(t.Context(), file, identity)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(name, writeArchive(t, keySetOf(identity), []byte("two"), "a"), 0o600))
 	assert.ErrorContains(t, a.copyVolume("a", io.Discard), "has changed since it was verified")
@@ -266,7 +266,7 @@ func TestForgedArchivesAreRefused(t *testing.T) {
 	identity := newIdentity(t)
 	compress := newCompressor(t)
 	open := func(compressed []byte) error {
-		_, err := read(t.Context(), encrypt(t, identity.Recipient(), compressed), identity)
+		_, err := readArchive(t.Context(), encrypt(t, identity.Recipient(), compressed), identity)
 		return err
 	}
 	require.NoError(t, open(compress(newForgery().tar(t))))
@@ -295,7 +295,7 @@ func TestForgedArchivesAreRefused(t *testing.T) {
 
 	// An age header that never ends must not be read forever.
 	endless := io.MultiReader(strings.NewReader("age-encryption.org/v1\n-> "), zeros{})
-	_, err := read(t.Context(), endless, identity)
+	_, err := readArchive(t.Context(), endless, identity)
 	assert.ErrorIs(t, err, ErrDamaged)
 }
 
@@ -314,7 +314,7 @@ func TestUnpackingDropsAttributes(t *testing.T) {
 		Name: "nodes/rabbit1/" + dataDirectory + "/a", Typeflag: tar.TypeDir, Mode: 0o2755,
 		PAXRecords: map[string]string{"SCHILY.xattr.security.capability": "all"},
 	}}
-	a, err := read(t.Context(), encrypt(t, identity.Recipient(), newCompressor(t)(f.tar(t))), identity)
+	a, err := readArchive(t.Context(), encrypt(t, identity.Recipient(), newCompressor(t)(f.tar(t))), identity)
 	require.NoError(t, err)
 	var volume bytes.Buffer
 	require.NoError(t, a.copyVolume("rabbit1", &volume))
@@ -341,8 +341,9 @@ func FuzzOpen(f *testing.F) {
 	f.Fuzz(func(t *testing.T, plain []byte) {
 		// Use the input twice: as the compressed stream, to fuzz the decompressor, and then as the tar file, to
 		// fuzz the tar reader and the checks of its entries.
-		_, _ = read(t.Context(), encrypt(t, identity.Recipient(), plain), identity)
-		a, err := read(t.Context(), encrypt(t, identity.Recipient(), compress(repairChecksums(plain))), identity)
+		_, _ = readArchive(t.Context(), encrypt(t, identity.Recipient(), plain), identity)
+		repaired := compress(repairChecksums(plain))
+		a, err := readArchive(t.Context(), encrypt(t, identity.Recipient(), repaired), identity)
 		if err != nil {
 			return
 		}
@@ -420,7 +421,8 @@ func TestSigningNeedsThePrivateKey(t *testing.T) {
 	for secret, signed := range map[string]bool{
 		keySetOf(identity)[public]: true, "": false, keySetOf(other)[other.Recipient().String()]: false,
 	} {
-		a, err := read(t.Context(), bytes.NewReader(writeArchive(t, keySet{public: secret}, nil, "a")), identity)
+		archive := writeArchive(t, keySet{public: secret}, nil, "a")
+		a, err := readArchive(t.Context(), bytes.NewReader(archive), identity)
 		require.NoError(t, err)
 		assert.Equal(t, signed, a.Signed)
 		// Changing a signed file must invalidate the signature.
@@ -467,7 +469,7 @@ func TestAnArchiveCannotChooseAnImageToPull(t *testing.T) {
 func TestAnArchiveMustFitOnTheDisk(t *testing.T) {
 	identity := newIdentity(t)
 	archive := writeArchive(t, keySetOf(identity), make([]byte, 10<<20), "a", "b")
-	a, err := read(t.Context(), bytes.NewReader(archive), identity)
+	a, err := readArchive(t.Context(), bytes.NewReader(archive), identity)
 	require.NoError(t, err)
 	// This is enough space for one of the two volumes of 10 MiB, with 1 MiB to spare.
 	const free = bootSpace + 11<<20

@@ -226,9 +226,7 @@ func checkCapacity(ctx context.Context, liveBroker *messages.Broker, sources []s
 		if err != nil {
 			return err
 		}
-		if q.Messages > 0 {
-			problems = append(problems, target.CheckCapacity(q.Messages, q.Bytes))
-		}
+		problems = append(problems, target.CheckCapacity(q.Messages, q.Bytes))
 	}
 	return errors.Join(append(problems, liveBroker.CheckResources(ctx, bytes))...)
 }

@@ -45,7 +45,7 @@ func (c *Cluster) CheckAMQP(ctx context.Context, node topology.NodeOutput) error
 
 // CheckBalancerAMQP is like [Cluster.CheckAMQP], but connects through the load balancer.
 func (c *Cluster) CheckBalancerAMQP(ctx context.Context) error {
-	return c.checkAMQPAt(ctx, c.balancedAMQPAddress())
+	return c.checkAMQPAt(ctx, c.address(c.outputs.LoadBalancer.Host, c.outputs.LoadBalancer.AMQPPort))
 }
 
 func (c *Cluster) checkAMQPAt(ctx context.Context, address string) error {

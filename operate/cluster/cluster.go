@@ -120,8 +120,3 @@ func (c *Cluster) Node(name string) (topology.NodeOutput, error) {
 func (c *Cluster) amqpAddress(node topology.NodeOutput) string {
 	return c.address(node.Host, node.AMQPPort)
 }
-
-// balancedAMQPAddress returns the address of the load balancer's published AMQP port.
-func (c *Cluster) balancedAMQPAddress() string {
-	return c.address(c.outputs.LoadBalancer.Host, c.outputs.LoadBalancer.AMQPPort)
-}

@@ -14,13 +14,6 @@ import (
 	"warren/topology"
 )
 
-// The queue types.
-const (
-	Classic = topology.ClassicQueue
-	Quorum  = topology.QuorumQueue
-	Stream  = topology.StreamQueue
-)
-
 // Queues returns all queues except exclusive ones, as listed by one node. The state of each replica comes
 // from the replica itself.
 func (c *Cluster) Queues(ctx context.Context, node topology.NodeOutput) ([]plan.Queue, error) {
@@ -91,13 +84,13 @@ func (c *Cluster) getQueue(
 ) (rabbitmq.Queue, error) {
 	q, err := c.rabbit.QueueWithStats(ctx, node.NodeName, rabbitmq.QueueName{VHost: vhost, Name: name})
 	switch {
-	case q.Type == Classic && q.Node != "":
+	case q.Type == topology.ClassicQueue && q.Node != "":
 		q.Leader = q.Node
 		q.Members = []string{q.Node}
 		if q.State.IsRunning() {
 			q.Online = q.Members
 		}
-	case q.Type == Stream && q.Leader == "":
+	case q.Type == topology.StreamQueue && q.Leader == "":
 		q.Leader = q.Node // RabbitMQ 3.10 reports a stream's leader in the Node field.
 	}
 	slices.Sort(q.Members)

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/observe"
-	"warren/operate/cluster"
 	"warren/test/livetest"
+	"warren/topology"
 )
 
 // The test observes queues of each type one by one and in bulk, and compares the results.
@@ -20,7 +20,8 @@ func TestBulkAndIndividualQueriesAgree(t *testing.T) {
 	c := livetest.Open(t)
 	// Names with shell syntax, leading dashes or non-ASCII characters must reach the bulk query intact.
 	for name, queueType := range map[string]string{
-		"it's $(one)": cluster.Quorum, "--two": cluster.Quorum, "東京": cluster.Stream, "classic": cluster.Classic,
+		"it's $(one)": topology.QuorumQueue, "--two": topology.QuorumQueue, "東京": topology.StreamQueue,
+		"classic": topology.ClassicQueue,
 	} {
 		livetest.DeclareQueue(t, c, name, map[string]any{"x-queue-type": queueType})
 	}

@@ -62,8 +62,8 @@ func (r deadLetterRoute) mayMatch(b binding) bool {
 func deadLetterQueues(queues []rabbitmq.Queue, bindings []binding) []rabbitmq.QueueName {
 	routes := map[deadLetterRoute]bool{}
 	for _, q := range queues {
-		if exchange := effectiveSetting(q, "dead-letter-exchange"); exchange != nil {
-			routes[deadLetterRoute{q.VHost, exchange, effectiveSetting(q, "dead-letter-routing-key")}] = true
+		if exchange := q.Setting("dead-letter-exchange"); exchange != nil {
+			routes[deadLetterRoute{q.VHost, exchange, q.Setting("dead-letter-routing-key")}] = true
 		}
 	}
 	targets := map[rabbitmq.QueueName]bool{}
@@ -76,20 +76,10 @@ func deadLetterQueues(queues []rabbitmq.Queue, bindings []binding) []rabbitmq.Qu
 	}
 	var names []rabbitmq.QueueName
 	for _, q := range queues {
-		isDelayQueue := effectiveSetting(q, "message-ttl") != nil &&
-			effectiveSetting(q, "dead-letter-exchange") != nil
+		isDelayQueue := q.Setting("message-ttl") != nil && q.Setting("dead-letter-exchange") != nil
 		if targets[q.FullName()] && !isDelayQueue && q.Type != topology.StreamQueue {
 			names = append(names, q.FullName())
 		}
 	}
 	return names
-}
-
-// effectiveSetting returns the value of a queue argument, or the value from the queue's policy if the
-// argument is not set. RabbitMQ uses this precedence for the dead-letter exchange and routing key.
-func effectiveSetting(q rabbitmq.Queue, name string) any {
-	if argument, set := q.Arguments["x-"+name]; set {
-		return argument
-	}
-	return q.Policy[name]
 }

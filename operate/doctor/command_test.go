@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"warren/operate/cluster"
+	"warren/topology"
 )
 
 // stubDocker installs a fake docker command that prints its arguments. It returns a function that runs
@@ -69,15 +69,15 @@ var hostileNames = []string{
 func commandsForQueue(vhost, name string) []string {
 	e := healthyExamination()
 	nodes := e.Status.Queues[0].Members
-	stopped := queue{VHost: vhost, Name: name, Type: cluster.Quorum, GroupSize: 3, Members: nodes}
-	underReplicated := queue{VHost: vhost + "2", Name: name, Type: cluster.Quorum, GroupSize: 3,
+	stopped := queue{VHost: vhost, Name: name, Type: topology.QuorumQueue, GroupSize: 3, Members: nodes}
+	underReplicated := queue{VHost: vhost + "2", Name: name, Type: topology.QuorumQueue, GroupSize: 3,
 		Leader:  nodes[0],
 		Members: nodes[:2], Online: nodes[:1]}
 	stream := underReplicated
-	stream.Type = cluster.Stream
+	stream.Type = topology.StreamQueue
 	stream.VHost = vhost + "3"
-	classic := queue{VHost: vhost + "4", Name: name, Type: cluster.Classic, State: "running", Durable: true,
-		Members: nodes[:1]}
+	classic := queue{VHost: vhost + "4", Name: name, Type: topology.ClassicQueue, State: "running",
+		Durable: true, Members: nodes[:1]}
 	e.Status.Queues = []queue{stopped, underReplicated, stream, classic}
 	var commands []string
 	for _, d := range e.diagnose() {

@@ -327,7 +327,7 @@ func TestProblems(t *testing.T) {
 
 // streamOn returns a stream with a replica on each of the given nodes.
 func streamOn(nodes []NodeStatus) queue {
-	queue := queue{VHost: "/", Name: "events", Type: cluster.Stream, State: "running", GroupSize: 3}
+	queue := queue{VHost: "/", Name: "events", Type: topology.StreamQueue, State: "running", GroupSize: 3}
 	for _, node := range nodes {
 		queue.Members = append(queue.Members, node.NodeName)
 	}

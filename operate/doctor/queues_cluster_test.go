@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/wait"
-	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/test/livetest"
+	"warren/topology"
 	"warren/verify/traffic"
 )
 
@@ -28,7 +28,9 @@ func TestStoppedQueuesAreReported(t *testing.T) {
 	c := livetest.Open(t)
 	victims := c.Nodes()[1:3]
 	quorum := livetest.DeclareQuorumQueue(t, c).Queue
-	classic := traffic.Queue{Name: "warren-test-classic", Type: cluster.Classic, Node: victims[0].NodeName}
+	classic := traffic.Queue{
+		Name: "warren-test-classic", Type: topology.ClassicQueue, Node: victims[0].NodeName,
+	}
 	require.NoError(t, classic.Declare(t.Context(), c))
 	t.Cleanup(func() { assert.NoError(t, classic.Delete(context.Background(), c)) })
 	livetest.WaitHealthy(t, c)

@@ -216,7 +216,9 @@ func testScale(t *testing.T, s *livestack.Stack, threeNodes *cluster.Cluster) {
 		requireMembers(t, fiveNodes, "asks-for-five", 5)
 		requireMembers(t, fiveNodes, "asks-for-three", 3)
 		declareQuorumQueue(t, fiveNodes, "led-by-one-that-leaves", 3)
-		stream := traffic.Queue{Name: "stream-on-one-that-leaves", Type: cluster.Stream, Node: "rabbit@rabbit5"}
+		stream := traffic.Queue{
+			Name: "stream-on-one-that-leaves", Type: topology.StreamQueue, Node: "rabbit@rabbit5",
+		}
 		require.NoError(t, stream.Declare(t.Context(), fiveNodes))
 
 		t.Log("a node with the only copy of a queue cannot be removed, and nothing is changed")

@@ -68,7 +68,7 @@ func TestMonitoring(t *testing.T) {
 	t.Log("every dashboard query returns data")
 	output, err := s.Warren("declare").CombinedOutput()
 	require.NoErrorf(t, err, "%s", output)
-	monitored := monitoring.FromFirstHost(out)
+	monitored := monitoring.FromOutputs(out)
 	prometheus.requireDashboardData(monitored)
 
 	t.Log("a second deployment changes nothing, and no alert fires")

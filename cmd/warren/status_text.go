@@ -140,7 +140,7 @@ func (t *statusTable) writeQueues(queues []plan.Queue, problems []doctor.Problem
 	failing, hasProblem := map[plan.QueueID]bool{}, map[plan.QueueID]bool{}
 	for _, problem := range problems {
 		failing[problem.Queue] = failing[problem.Queue] || problem.Severity == doctor.Failure
-		// Every classic queue has the NotReplicated warning, so that warning is no reason to list a queue.
+		// Every classic queue has the QueueNotReplicated warning, so that is no reason to list a queue.
 		hasProblem[problem.Queue] = hasProblem[problem.Queue] || problem.Kind != doctor.QueueNotReplicated
 	}
 	var types []plan.QueueType

@@ -110,36 +110,6 @@ func (e *Examination) addReplicaCommand(
 	return queueCommand(e.anyNode(), queue, "rabbitmq-queues", "add_member", nil, nodeName)
 }
 
-// actionCommand returns a command line that performs a planner action by hand, for a cluster that has no
-// agents. It returns "" if the action has no such command.
-func (e *Examination) actionCommand(a plan.Action) string {
-	node := string(a.Node)
-	runFromPeer := func(tool string, words ...string) string {
-		return dockerExec(e.peerOf(node), append([]string{tool, "-n", node}, words...)...)
-	}
-	switch a.Verb {
-	case plan.DrainNode:
-		return runFromPeer("rabbitmq-upgrade", "drain")
-	case plan.ReviveNode:
-		return runFromPeer("rabbitmq-upgrade", "revive")
-	case plan.StopApp:
-		return runFromPeer("rabbitmqctl", "stop_app")
-	case plan.StartApp:
-		return runFromPeer("rabbitmqctl", "start_app")
-	case plan.ForgetNode:
-		return dockerExec(e.peerOf(node), "rabbitmqctl", "forget_cluster_node", node)
-	case plan.AddReplica:
-		return e.addReplicaCommand(a.Queue, a.QueueType, node)
-	case plan.RemoveReplica:
-		if a.QueueType == plan.Stream {
-			return queueCommand(e.peerOf(node), a.Queue, "rabbitmq-streams", "delete_replica", nil, node)
-		}
-		return queueCommand(e.peerOf(node), a.Queue, "rabbitmq-queues", "delete_member", nil, node)
-	default:
-		return ""
-	}
-}
-
 // anyNode returns a node to run commands on, preferring a node that responds.
 func (e *Examination) anyNode() NodeStatus { return e.peerOf("") }
 

@@ -103,14 +103,6 @@ type FindLeftovers func(context.Context, *cluster.Cluster) ([]string, error)
 // Examine collects the observations for [Diagnose]. Anything that cannot be observed because of a problem in
 // the cluster becomes a finding.
 func Examine(ctx context.Context, c *cluster.Cluster, findLeftovers FindLeftovers) (Examination, error) {
-	e, err := examine(ctx, c, findLeftovers)
-	if err != nil {
-		return e, fmt.Errorf("examining stack %q: %w", c.Stack(), err)
-	}
-	return e, nil
-}
-
-func examine(ctx context.Context, c *cluster.Cluster, findLeftovers FindLeftovers) (Examination, error) {
 	e := Examination{Stack: c.Stack(), Network: c.Outputs().Network, EngineOptions: c.EngineOptions()}
 	var group errgroup.Group
 	group.Go(func() (err error) {
@@ -125,7 +117,7 @@ func examine(ctx context.Context, c *cluster.Cluster, findLeftovers FindLeftover
 		return nil
 	})
 	if err := group.Wait(); err != nil {
-		return e, err
+		return e, fmt.Errorf("examining stack %q: %w", c.Stack(), err)
 	}
 	checked := &e.Status.service
 	if leftoversErr != nil {

@@ -40,7 +40,6 @@ func healthyExamination() examinationFixture {
 	}
 	e.Status.LoadBalancer = balancer
 	e.Status.LoadBalancers = []LoadBalancerStatus{balancer}
-	e.Status.Deployed = true
 	e.Status.Sidecars = append(e.Status.Sidecars, SidecarStatus{
 		Container: "warren-test-keepalived", Role: topology.RoleVirtualAddress, State: "running", Health: "healthy",
 	})
@@ -421,9 +420,6 @@ func TestEveryKindOfProblemIsTested(t *testing.T) {
 		tested[test.name] = true
 	}
 	for _, kind := range allKinds() {
-		if kind == "membership-mismatch" {
-			kind = MembershipMismatch // Diagnose reports the problem under this name.
-		}
 		assert.True(t, tested[string(kind)], kind)
 	}
 }

@@ -105,13 +105,6 @@ func (e *Examination) diagnoseDisputedNode(node NodeStatus, findings []string) D
 	}
 }
 
-// predicateHolds reports whether the planner knows a predicate to be true for a node.
-func (e *Examination) predicateHolds(predicate plan.Predicate, node NodeStatus) bool {
-	name := plan.NodeName(node.NodeName)
-	action := plan.Action{Node: name, Preconditions: []plan.Condition{{Predicate: predicate, Node: name}}}
-	return len(action.Unmet(e.Status.state, e.desired(plan.ScopeJoin, node.NodeName))) == 0
-}
-
 // explainRejoin explains how a node can rejoin the cluster, or why Warren leaves the node unchanged. It
 // returns the explanation for Diagnosis.Description, and the shell commands for Diagnosis.Fix.
 func (e *Examination) explainRejoin(node NodeStatus) (explanation string, fix []string) {
@@ -124,8 +117,7 @@ func (e *Examination) explainRejoin(node NodeStatus) (explanation string, fix []
 			"# Then follow the advice above, and check again:", e.doctorCommand(),
 		}
 	}
-	switch {
-	case !node.Responds() && e.isDeployedByPulumi():
+	if !node.Responds() {
 		return "The node's data is kept.", []string{
 			"# Restart the node. If its previous cluster is running and has removed it, it joins as a new member,",
 			"# and its old data is set aside on its volume. Otherwise its log explains why it does not start.",
@@ -136,49 +128,15 @@ func (e *Examination) explainRejoin(node NodeStatus) (explanation string, fix []
 			"# When the node is back, check its replicas:",
 			e.doctorCommand(),
 		}
-	case !node.Responds():
-		explanation = "The node's data cannot be inspected while it is down, so no command that would delete it " +
-			"is " +
-			"suggested."
-		return explanation, []string{
-			dockerLogs(node.Container),
-			dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
-		}
-	case e.isDeployedByPulumi():
-		explanation = "`warren up` resolves this, and refuses to continue if data would be lost."
-		if next := describeNextSteps(decision); next != "" {
-			explanation += " Next: " + next + "."
-		}
-		return explanation, []string{
-			e.upCommand(),
-			"# Queues may now be missing their replica on this node. Check again:",
-			e.doctorCommand(),
-		}
-	case e.predicateHolds(plan.AloneWithoutQueues, node) && e.predicateHolds(plan.ClusterHasMajority, node) &&
-		len(decision.Actions) > 0:
-		join := []string{"rabbitmqctl", "join_cluster", e.peerOf(node.NodeName).NodeName}
-		if node.Type == topology.RAM {
-			join = append(join, "--ram")
-		}
-		explanation = "The node is the only member of a cluster without queues, and the main cluster is serving " +
-			"clients."
-		return explanation, []string{
-			"# These commands delete the users, virtual hosts, policies and exchanges that exist only on " +
-				node.Name + ".",
-			"# The node has no queues and no messages. If you need its definitions, export them first:",
-			dockerExec(node, "rabbitmqctl", "export_definitions", "-"),
-			dockerExec(node, "rabbitmqctl", "stop_app"),
-			dockerExec(node, "rabbitmqctl", "reset"),
-			dockerExec(node, join...),
-			dockerExec(node, "rabbitmqctl", "start_app"),
-		}
-	default:
-		explanation = "The node may have the only copy of some data, so no command that would delete it is " +
-			"suggested."
-		return explanation, []string{
-			dockerExec(node, "rabbitmqctl", "cluster_status"),
-			dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
-		}
+	}
+	explanation = "`warren up` resolves this, and refuses to continue if data would be lost."
+	if next := describeNextSteps(decision); next != "" {
+		explanation += " Next: " + next + "."
+	}
+	return explanation, []string{
+		e.upCommand(),
+		"# Queues may now be missing their replica on this node. Check again:",
+		e.doctorCommand(),
 	}
 }
 
@@ -228,40 +186,18 @@ func (e *Examination) explainUnexpectedMember(member string) (string, []string) 
 		return origin + "Warren will not remove it: " + strings.Join(texts, " "),
 			[]string{"# Follow the advice above, or add the node back to warren:nodes. Then deploy:", e.upCommand()}
 	}
-	if e.isDeployedByPulumi() {
-		explanation := origin +
-			"At the moment, no data exists only on this node. `warren up` removes the node step " +
-			"by step, and checks this again before each step."
-		if next := describeNextSteps(reconcile); next != "" {
-			explanation += " Next: " + next + "."
-		}
-		return explanation, []string{e.upCommand()}
+	explanation := origin +
+		"At the moment, no data exists only on this node. `warren up` removes the node step " +
+		"by step, and checks this again before each step."
+	if next := describeNextSteps(reconcile); next != "" {
+		explanation += " Next: " + next + "."
 	}
-	var fix []string
-	for _, a := range reconcile.Actions {
-		if command := e.actionCommand(a); command != "" && a.Node == node {
-			fix = append(fix, command)
-		}
-	}
-	if len(fix) == 0 {
-		explanation := origin + "It cannot be removed yet: " + describeNextSteps(reconcile) + "."
-		return explanation, []string{dockerExec(e.anyNode(), "rabbitmqctl", "cluster_status")}
-	}
-	fix = append(fix, "# Check again before the next step:", e.doctorCommand())
-	return origin + "It can be removed step by step without losing data.", fix
+	return explanation, []string{e.upCommand()}
 }
-
-// isDeployedByPulumi reports whether Pulumi deployed the cluster, in which case `warren up` can repair it.
-func (e *Examination) isDeployedByPulumi() bool { return e.Status.Deployed }
 
 // decide returns the decision of the planner (package plan) for the examined state. self is the Erlang name
 // of the node that wants to join, and is empty for scopes other than plan.ScopeJoin.
 func (e *Examination) decide(scope plan.Scope, self string) plan.Decision {
-	return plan.Plan(e.Status.state, e.desired(scope, self))
-}
-
-// desired returns the state that the stack outputs describe, as the planner's input for the given scope.
-func (e *Examination) desired(scope plan.Scope, self string) plan.Desired {
 	d := plan.Desired{Scope: scope, Self: plan.NodeName(self)}
 	for i, node := range e.Status.Nodes {
 		d.Nodes = append(d.Nodes, plan.DesiredNode{
@@ -269,5 +205,5 @@ func (e *Examination) desired(scope plan.Scope, self string) plan.Desired {
 		})
 	}
 	d.Series, _ = topology.ParseSeries(e.Status.Series)
-	return d
+	return plan.Plan(e.Status.state, d)
 }

@@ -40,10 +40,6 @@ func addStrayMember(e *examinationFixture, running bool) {
 	}
 }
 
-// markNotDeployed marks the cluster as one that Pulumi has not deployed, which the tests also call
-// unmanaged.
-func markNotDeployed(e *examinationFixture) { e.Status.Deployed = false }
-
 // destructiveCommand matches commands that delete something.
 var destructiveCommand = regexp.MustCompile(`\b(reset|force_reset|forget_cluster_node|delete_queue|delete_member|delete_replica|purge_queue|rm|volume)\b`)
 
@@ -64,75 +60,44 @@ func warnsBeforeDeleting(fix []string) bool {
 
 func TestNothingIsDestroyedWithoutAWarning(t *testing.T) {
 	for _, test := range diagnosisTests() {
-		for _, deployed := range []bool{true, false} {
-			e := healthyExamination()
-			test.mutate(&e)
-			if !deployed {
-				markNotDeployed(&e)
-			}
-			for _, d := range e.diagnose() {
-				// The planner decides whether a member can be removed, and only allows it if nothing is lost.
-				if d.Name != "unexpected-member" {
-					assert.True(t, warnsBeforeDeleting(d.Fix), "%s: %q", d.Name, d.Fix)
-				}
-			}
+		e := healthyExamination()
+		test.mutate(&e)
+		for _, d := range e.diagnose() {
+			assert.True(t, warnsBeforeDeleting(d.Fix), "%s: %q", d.Name, d.Fix)
 		}
 	}
 	assert.False(t, warnsBeforeDeleting([]string{"docker exec a rabbitmqctl reset"}))
 }
 
 func TestNodeWithQueuesOfItsOwnIsNeverReset(t *testing.T) {
-	for _, deployed := range []bool{true, false} {
-		e := healthyExamination()
-		splitOffRabbit2(&e, []queue{{VHost: "/", Name: "orders", Type: "quorum"}})
-		if !deployed {
-			markNotDeployed(&e)
-		}
-		d := findDiagnosis(t, e.diagnose(), MembershipMismatch, "rabbit2")
-		assert.NotContains(t, strings.Join(d.Fix, "\n"), "reset")
-		assert.Contains(t, d.Description,
-			"Warren leaves the node unchanged: rabbit@rabbit2 is in a cluster of its own and has queues")
-	}
+	e := healthyExamination()
+	splitOffRabbit2(&e, []queue{{VHost: "/", Name: "orders", Type: "quorum"}})
+	d := findDiagnosis(t, e.diagnose(), MembershipMismatch, "rabbit2")
+	assert.NotContains(t, strings.Join(d.Fix, "\n"), "reset")
+	assert.Contains(t, d.Description,
+		"Warren leaves the node unchanged: rabbit@rabbit2 is in a cluster of its own and has queues")
 }
 
 // A node that is down may have the only copy of the data.
 func TestNodeThatDoesNotRunIsNeverReset(t *testing.T) {
-	for _, deployed := range []bool{true, false} {
-		e := healthyExamination()
-		// The container is running and the Erlang VM accepts connections, but RabbitMQ does not respond.
-		takeDownRabbit2(&e, "running", true)
-		forgetRabbit2(&e)
-		if !deployed {
-			markNotDeployed(&e)
-		}
-		d := findDiagnosis(t, e.diagnose(), MembershipMismatch, "rabbit2")
-		for _, line := range d.Fix {
-			assert.False(t, destructiveCommand.MatchString(line) && !strings.HasPrefix(line, "#"), line)
-		}
+	e := healthyExamination()
+	// The container is running and the Erlang VM accepts connections, but RabbitMQ does not respond.
+	takeDownRabbit2(&e, "running", true)
+	forgetRabbit2(&e)
+	d := findDiagnosis(t, e.diagnose(), MembershipMismatch, "rabbit2")
+	for _, line := range d.Fix {
+		assert.False(t, destructiveCommand.MatchString(line) && !strings.HasPrefix(line, "#"), line)
 	}
 }
 
 func TestNodeWithUnknownQueuesIsNeverReset(t *testing.T) {
 	e := healthyExamination()
-	markNotDeployed(&e)
 	splitOffRabbit2(&e, nil)
 	// Without an entry in separateQueues, the node fails to list its queues.
 	delete(e.Status.separateQueues, "rabbit2")
 	d := findDiagnosis(t, e.diagnose(), MembershipMismatch, "rabbit2")
 	assert.NotContains(t, strings.Join(d.Fix, "\n"), " reset")
-	assert.Contains(t, d.Description, "The node may have the only copy of some data")
-}
-
-func TestEmptyNodeOfAnUnmanagedClusterMayBeReset(t *testing.T) {
-	e := healthyExamination()
-	markNotDeployed(&e)
-	splitOffRabbit2(&e, []queue{})
-	d := findDiagnosis(t, e.diagnose(), MembershipMismatch, "rabbit2")
-	fix := strings.Join(d.Fix, "\n")
-	assert.Contains(t, fix, "docker exec warren-test-rabbit2 rabbitmqctl reset")
-	warningIndex := strings.Index(fix, "that exist only on rabbit2")
-	require.GreaterOrEqual(t, warningIndex, 0)
-	assert.Less(t, warningIndex, strings.Index(fix, "rabbitmqctl reset"))
+	assert.Contains(t, d.Description, "refuses to continue if data would be lost")
 }
 
 func TestMemberThatMayNotLeaveIsNotForgotten(t *testing.T) {
@@ -157,16 +122,6 @@ func TestMemberThatMayLeave(t *testing.T) {
 	d := findDiagnosis(t, e.diagnose(), "unexpected-member", "rabbit@rabbit9")
 	assert.Contains(t, d.Description, "Next: drain rabbit@rabbit9")
 	assert.Equal(t, []string{"warren up --stack test"}, d.Fix)
-
-	markNotDeployed(&e)
-	d = findDiagnosis(t, e.diagnose(), "unexpected-member", "rabbit@rabbit9")
-	assert.Equal(t, "docker exec warren-test-rabbit1 rabbitmq-upgrade -n rabbit@rabbit9 drain", d.Fix[0])
-
-	e = healthyExamination()
-	markNotDeployed(&e)
-	addStrayMember(&e, false)
-	d = findDiagnosis(t, e.diagnose(), "unexpected-member", "rabbit@rabbit9")
-	assert.Equal(t, "docker exec warren-test-rabbit1 rabbitmqctl forget_cluster_node rabbit@rabbit9", d.Fix[0])
 }
 
 // Two of the stack's three nodes are down, so the cluster has no majority that could remove the stray

@@ -39,8 +39,7 @@ func observeStatus(
 	status := Status{
 		Time: time.Now(), Nodes: make([]NodeStatus, len(c.Nodes())),
 		Series: c.Outputs().RabbitMQSeries, Username: c.Outputs().Username,
-		ConnectionMax: c.Outputs().ConnectionMax, Deployed: c.Outputs().ReconcileJob != "",
-		DisabledFeatures: c.Outputs().SelfTest.Failures,
+		ConnectionMax: c.Outputs().ConnectionMax, DisabledFeatures: c.Outputs().SelfTest.Failures,
 	}
 
 	// Each node is observed both through its Docker engine and through its management API.

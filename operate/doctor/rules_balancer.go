@@ -13,28 +13,18 @@ import (
 // balancerRules apply to each load balancer.
 var balancerRules = []rule[LoadBalancerStatus]{
 	{
-		// The load balancer is running, but its statistics cannot be read because its certificate is rejected.
-		// This is a special case of the next rule, and reports the same kind of problem, but as a consequence of
-		// the rejected certificate.
-		kind: "load-balancer-down", skipsRemainingRules: true,
-		causes: []Kind{"certificate-invalid"},
-		check: func(s *Status, b LoadBalancerStatus) string {
-			certificateRejected := slices.ContainsFunc(s.Certificates, func(c CertificateStatus) bool {
-				return c.Subject == b.Container && c.VerifyError != ""
-			})
-			return reportIf(b.State == stateRunning && certificateRejected, "%s", b.Error)
-		},
-		explain: explainBalancerDown,
-	},
-	{
 		kind: "load-balancer-down",
+		// The statistics of a running load balancer cannot be read if its certificate is rejected.
+		causes: []Kind{"certificate-invalid"},
+		isExplainedBy: func(_ *Status, b LoadBalancerStatus, cause Problem) bool {
+			return b.State == stateRunning && cause.Subject == b.Container
+		},
 		check: func(_ *Status, b LoadBalancerStatus) string {
 			return b.Error
 		},
 		explain: explainBalancerDown,
 	},
 	{
-		// The load balancer is running low on connections: their number is near its limit.
 		kind: "connections-near-limit", isWarning: true,
 		check: func(s *Status, b LoadBalancerStatus) string {
 			return b.Connections.warnIfNearLimit("connections", s.topUsers(anyConnection))

@@ -287,7 +287,7 @@ func isManagementTag(tag string) bool {
 }
 
 func (c *serviceCheck) inspect(ctx context.Context, n NodeStatus) {
-	if n.Agent == nil && c.status.Deployed {
+	if n.Agent == nil {
 		c.couldNot("query the agent of %s", n.Name)
 	}
 	// Both of these cases have a finding of their own.

@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"context"
-	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -69,8 +68,7 @@ func (sidecar SidecarStatus) OK() bool {
 	return sidecar.State == stateRunning && sidecar.Health != "unhealthy"
 }
 
-// sidecarRules apply to each sidecar. The names of the problems call a sidecar a "helper". Once a rule with
-// final set has matched, the later rules are skipped.
+// sidecarRules apply to each sidecar.
 var sidecarRules = []rule[SidecarStatus]{
 	{
 		kind: "sidecar-missing", skipsRemainingRules: true,
@@ -97,7 +95,7 @@ var sidecarRules = []rule[SidecarStatus]{
 			case cluster.StateUnreachable:
 				return explanation, []string{"# Start the host that runs this container."}
 			}
-			if isMonitoringRole(sidecar.Role) {
+			if sidecar.Role != topology.RoleVirtualAddress {
 				return explanation,
 					[]string{dockerLogs(sidecar.Container), shellCommand("docker", "start", sidecar.Container)}
 			}
@@ -122,12 +120,6 @@ func sidecarRunbook(role string) string {
 		return monitoring.RunbookKeepalivedDown
 	}
 	return monitoring.RunbookMonitoringDown
-}
-
-// isMonitoringRole reports whether a container with the given role is part of the stack's monitoring.
-func isMonitoringRole(role string) bool {
-	return slices.Contains([]string{topology.RolePrometheus, topology.RoleAlertmanager, topology.RoleGrafana},
-		role)
 }
 
 // reasonSuffix formats the output of a health check as a single-line suffix that starts with ": ". It

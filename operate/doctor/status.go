@@ -29,9 +29,6 @@ type Status struct {
 	// LoadBalancer is the first element of LoadBalancers.
 	LoadBalancer  LoadBalancerStatus   `json:"-"`
 	LoadBalancers []LoadBalancerStatus `json:"loadBalancers,omitempty"`
-	// Deployed is true if the stack outputs name a reconcile job, which shows that Pulumi deployed the
-	// cluster.
-	Deployed bool `json:"-"`
 	// Sidecars lists the keepalived and monitoring containers, if the stack has any.
 	Sidecars []SidecarStatus `json:"sidecars"`
 	// Certificates lists the certificates of the nodes and load balancers. It is empty without TLS.

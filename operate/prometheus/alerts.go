@@ -3,7 +3,6 @@ package prometheus
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -106,24 +105,12 @@ func (c *Client) checkRulesLoaded(ctx context.Context, s server) error {
 	// Request only the stack's rule group, and build the request by hand. The Prometheus client library can
 	// only request all rules, and a shared Prometheus may have thousands.
 	group := monitoring.RuleGroup(c.stack)
-	address := s.URL("/api/v1/rules", nil)
-	address.RawQuery = url.Values{"type": {"alert"}, "rule_group[]": {group}}.Encode()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address.String(), nil)
-	if err != nil {
-		return err
-	}
-	response, body, err := s.Do(ctx, request) //nolint:bodyclose // Do has read and closed it
-	if err != nil {
-		return err
-	}
+	query := url.Values{"type": {"alert"}, "rule_group[]": {group}}
 	var rules struct {
 		Data struct{ Groups []struct{ Name string } }
 	}
-	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("listing the alert rules: %s", response.Status)
-	}
-	if err := json.Unmarshal(body, &rules); err != nil {
-		return fmt.Errorf("decoding the alert rules: %w", err)
+	if err := s.call(ctx, http.MethodGet, "/api/v1/rules?"+query.Encode(), nil, &rules); err != nil {
+		return fmt.Errorf("listing the alert rules: %w", err)
 	}
 	// An older Prometheus ignores the filter and returns all groups.
 	for _, g := range rules.Data.Groups {

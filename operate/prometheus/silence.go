@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"warren/topology"
@@ -48,7 +49,7 @@ func (a *Alertmanagers) Silence(ctx context.Context, comment string, until time.
 				// differ. Alertmanager replaces a start time in the past with its current time.
 				"startsAt": time.Now().Add(-time.Hour), "endsAt": until, "createdBy": silenceAuthor, "comment": comment,
 			}
-			if err := s.call(ctx, http.MethodPost, "silences", silence, nil); err != nil {
+			if err := s.call(ctx, http.MethodPost, "/api/v2/silences", silence, nil); err != nil {
 				return struct{}{}, err
 			}
 		}
@@ -69,7 +70,7 @@ func (a *Alertmanagers) SilencedAlerts(ctx context.Context, comments []string) (
 			Labels map[string]string
 			Status struct{ SilencedBy []string }
 		}
-		if err := s.call(ctx, http.MethodGet, "alerts", nil, &alerts); err != nil {
+		if err := s.call(ctx, http.MethodGet, "/api/v2/alerts", nil, &alerts); err != nil {
 			return nil, err
 		}
 		var names []string
@@ -93,7 +94,7 @@ func (a *Alertmanagers) Unsilence(ctx context.Context, comments []string) error 
 			return struct{}{}, err
 		}
 		for _, id := range ids {
-			if err := s.call(ctx, http.MethodDelete, "silence/"+id, nil, nil); err != nil {
+			if err := s.call(ctx, http.MethodDelete, "/api/v2/silence/"+id, nil, nil); err != nil {
 				return struct{}{}, err
 			}
 		}
@@ -108,7 +109,7 @@ func (s server) silenceIDs(ctx context.Context, comments []string) ([]string, er
 		ID, CreatedBy, Comment string
 		Status                 struct{ State string }
 	}
-	if err := s.call(ctx, http.MethodGet, "silences", nil, &all); err != nil {
+	if err := s.call(ctx, http.MethodGet, "/api/v2/silences", nil, &all); err != nil {
 		return nil, err
 	}
 	var ids []string
@@ -121,7 +122,8 @@ func (s server) silenceIDs(ctx context.Context, comments []string) ([]string, er
 	return ids, nil
 }
 
-// call sends a request to an Alertmanager. The body and the result are JSON, and either may be nil.
+// call sends a request to a path, which may include a query. The body and the result are JSON, and either
+// may be nil.
 func (s server) call(ctx context.Context, method, path string, body, result any) error {
 	var encoded bytes.Buffer
 	if body != nil {
@@ -129,7 +131,10 @@ func (s server) call(ctx context.Context, method, path string, body, result any)
 			return err
 		}
 	}
-	request, err := http.NewRequestWithContext(ctx, method, s.URL("/api/v2/"+path, nil).String(), &encoded)
+	path, query, _ := strings.Cut(path, "?")
+	address := s.URL(path, nil)
+	address.RawQuery = query
+	request, err := http.NewRequestWithContext(ctx, method, address.String(), &encoded)
 	if err != nil {
 		return err
 	}

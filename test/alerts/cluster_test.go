@@ -89,7 +89,7 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 	}
 
 	t.Log("the same scenario fails if the rule in the running Prometheus is broken")
-	rules := monitoring.Rules(monitoring.FromFirstHost(out))
+	rules := monitoring.Rules(monitoring.FromOutputs(out))
 	ruleIndex := slices.IndexFunc(rules, func(r monitoring.Rule) bool { return r.Name == "RabbitMQMemoryAlarm" })
 	// The expression stays valid, but no longer matches when there is a memory alarm.
 	rules[ruleIndex].Expr += " + 1 == 1"

@@ -43,30 +43,19 @@ type inhibitRule struct {
 	Equal []string `yaml:"equal,omitempty,flow"`
 }
 
-// inhibitions returns the inhibit rules for all alerts. Alerts that inhibit the same targets share a rule.
+// inhibitions returns an inhibit rule for each alert that explains other alerts.
 func inhibitions() []inhibitRule {
-	rules := Rules(Stack{Queues: []string{".*"}}) // The pattern enables the per-queue alerts.
-	sources := slices.DeleteFunc(rules, func(r Rule) bool { return r.Inhibits == nil })
-	slices.SortStableFunc(sources, func(a, b Rule) int { return len(a.InhibitsOn) - len(b.InhibitsOn) })
 	var all []inhibitRule
-	for len(sources) > 0 {
-		first := sources[0]
-		var names []string
-		sources = slices.DeleteFunc(sources, func(r Rule) bool {
-			same := slices.Equal(r.Inhibits, first.Inhibits) && slices.Equal(r.InhibitsOn, first.InhibitsOn)
-			if same {
-				names = append(names, r.Name)
-			}
-			return same
-		})
-		all = append(all,
-			inhibitRule{alertNameMatchers(names), alertNameMatchers(first.Inhibits), first.InhibitsOn})
+	for _, r := range Rules(Stack{Queues: []string{".*"}}) { // The pattern enables the per-queue alerts.
+		if len(r.Inhibits) > 0 {
+			all = append(all, inhibitRule{alertNameMatchers(r.Name), alertNameMatchers(r.Inhibits...), r.InhibitsOn})
+		}
 	}
 	return all
 }
 
 // alertNameMatchers returns the matchers that select the named alerts.
-func alertNameMatchers(names []string) []string {
+func alertNameMatchers(names ...string) []string {
 	if len(names) == 1 {
 		return []string{`alertname="` + names[0] + `"`}
 	}
@@ -121,7 +110,7 @@ func AlertmanagerConf(receivers string) (string, error) {
 // alerting works. Alertmanager repeats a notification only at a multiple of the group interval, so the
 // repeat interval of 50 s is effectively 60 s.
 var watchdogRoute = route{
-	Receiver: topology.WatchdogReceiver, Matchers: alertNameMatchers([]string{Watchdog}),
+	Receiver: topology.WatchdogReceiver, Matchers: alertNameMatchers(Watchdog),
 	GroupBy:   []string{"alertname"},
 	GroupWait: "1s", GroupInterval: "30s", RepeatInterval: "50s",
 }

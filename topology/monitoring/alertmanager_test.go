@@ -65,10 +65,14 @@ func TestParseErrorsDoNotQuoteReceivers(t *testing.T) {
 
 func TestAlertsInhibitWhatTheyExplain(t *testing.T) {
 	assert.Subset(t, inhibitions(), []inhibitRule{
-		{Source: []string{`alertname=~"RabbitMQMemoryAlarm|RabbitMQDiskAlarm"`}, Target: []string{`alertname="RabbitMQNoPublisherConfirms"`}},
 		{
-			Source: []string{`alertname="RabbitMQNetworkPartition"`}, Target: []string{`alertname="RabbitMQBackendServerDown"`},
-			Equal: []string{"node"},
+			Source: []string{`alertname="RabbitMQDiskAlarm"`},
+			Target: []string{`alertname="RabbitMQNoPublisherConfirms"`},
+		},
+		{
+			Source: []string{`alertname="RabbitMQNetworkPartition"`},
+			Target: []string{`alertname="RabbitMQBackendServerDown"`},
+			Equal:  []string{"node"},
 		},
 	})
 }

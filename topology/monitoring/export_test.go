@@ -52,8 +52,8 @@ func TestExternalTargetsIncludeTheNetworkName(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, target.Name+".warren-test", host)
 	}
-	// FromExternal is the view of a Prometheus outside the stack, and FromFirstHost that of the stack's own.
-	assert.Equal(t, "rabbit1:15692", FromFirstHost(outputs).Nodes[0].Address,
+	// FromExternal is the view of a Prometheus outside the stack, and FromOutputs that of the stack's own.
+	assert.Equal(t, "rabbit1:15692", FromOutputs(outputs).Nodes[0].Address,
 		"the stack's own Prometheus is on only one network")
 }
 
@@ -93,7 +93,7 @@ func TestGrafanaQueriesTheStacksPrometheus(t *testing.T) {
 	config.Monitoring.GrafanaImage, config.TLS = "grafana/grafana:12.2.0", topology.TLSRequired
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
-	s := FromFirstHost(cluster.Outputs(topology.Secrets{}))
+	s := FromOutputs(cluster.Outputs(topology.Secrets{}))
 	files := GrafanaFiles(s)
 	dataSourceFile := files["/etc/grafana/provisioning/datasources/warren.yaml"]
 	assert.Contains(t, dataSourceFile, "url: https://prometheus:9090")

@@ -109,7 +109,7 @@ func TestEveryNodeAndLoadBalancerIsScraped(t *testing.T) {
 			cluster, err := stackconfig.New("test", tc.config)
 			require.NoError(t, err)
 			var file prometheusFile
-			require.NoError(t, yaml.Unmarshal([]byte(PrometheusConf(FromFirstHost(cluster.Outputs(topology.Secrets{})))), &file))
+			require.NoError(t, yaml.Unmarshal([]byte(PrometheusConf(FromOutputs(cluster.Outputs(topology.Secrets{})))), &file))
 			var targets []string
 			// The first three jobs scrape the nodes, the load balancers and the nodes' agents.
 			for _, job := range file.ScrapeConfigs[:3] {

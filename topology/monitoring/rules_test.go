@@ -40,7 +40,7 @@ func stackOf(t *testing.T, config topology.Config) Stack {
 	t.Helper()
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
-	return FromFirstHost(cluster.Outputs(topology.Secrets{}))
+	return FromOutputs(cluster.Outputs(topology.Secrets{}))
 }
 
 // promtool returns a function that runs Prometheus' promtool in a directory. By default it uses the

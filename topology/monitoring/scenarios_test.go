@@ -654,13 +654,13 @@ var scenarios = []scenario{
 	{
 		name: "the next backup is overdue",
 		changes: map[string]string{
-			backupSeries("last_success_seconds"): always("0"), backupSeries("due_seconds"): always("120"),
+			backupSeries("last_success_timestamp_seconds"): always("0"), backupSeries("due_timestamp_seconds"): always("120"),
 		},
 		firing: map[time.Duration][]string{3 * time.Minute: nil, 5 * time.Minute: {"RabbitMQTaskOverdue"}},
 	},
 	{
 		name:       "a backup was taken once, without a deadline for the next",
-		changes:    map[string]string{backupSeries("last_success_seconds"): always("0")},
+		changes:    map[string]string{backupSeries("last_success_timestamp_seconds"): always("0")},
 		firing:     map[time.Duration][]string{5 * time.Minute: nil},
 		nearMisses: []string{"RabbitMQTaskOverdue"},
 	},

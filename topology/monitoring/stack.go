@@ -55,22 +55,16 @@ type Target struct {
 	Container string
 }
 
-// FromFirstHost returns the stack as seen by its own Prometheus. If the stack has two Prometheus servers,
-// it uses the one on the host of the first load balancer.
-func FromFirstHost(outputs topology.Outputs) Stack {
-	return FromHost(outputs, outputs.LoadBalancer.Host)
-}
-
 // FromHost returns the stack as seen by its own Prometheus on the given host.
 func FromHost(outputs topology.Outputs, host string) Stack { return seenFrom(outputs, host, "") }
 
 // FromOutputs returns the stack as seen by the Prometheus that monitors it. That is an external Prometheus
-// if the outputs name one, and otherwise the stack's own, as for [FromFirstHost].
+// if the outputs name one, and otherwise the stack's own on the host of the first load balancer.
 func FromOutputs(outputs topology.Outputs) Stack {
 	if outputs.Monitoring != nil && outputs.Monitoring.Remote != "" {
 		return FromExternal(outputs)
 	}
-	return FromFirstHost(outputs)
+	return FromHost(outputs, outputs.LoadBalancer.Host)
 }
 
 // FromExternal returns the stack as seen by an external Prometheus. The targets are reached at the

@@ -175,7 +175,7 @@ func TestAFaultStaysUntilAllItsAlertsFire(t *testing.T) {
 // applies.
 func TestExceptionsNameExistingAlerts(t *testing.T) {
 	alerts := map[string]monitoring.Rule{}
-	for _, r := range monitoring.Rules(monitoring.FromFirstHost(topology.Outputs{Stack: "test"})) {
+	for _, r := range monitoring.Rules(monitoring.FromOutputs(topology.Outputs{Stack: "test"})) {
 		alerts[r.Name] = r
 	}
 	for _, alert := range environmentAlerts {

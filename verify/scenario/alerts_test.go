@@ -71,7 +71,7 @@ func TestFailingDiskRequiresNodeOrReplicaAlert(t *testing.T) {
 // A typo in an alert name would create an expectation that can never match.
 func TestFaultsNameExistingAlerts(t *testing.T) {
 	alerts := map[string]monitoring.Rule{}
-	for _, r := range monitoring.Rules(monitoring.FromFirstHost(topology.Outputs{Stack: "test"})) {
+	for _, r := range monitoring.Rules(monitoring.FromOutputs(topology.Outputs{Stack: "test"})) {
 		alerts[r.Name] = r
 	}
 	for _, f := range fault.All() {

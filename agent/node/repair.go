@@ -136,7 +136,7 @@ func (s situation) obstacleTo(p problem) string {
 	case p.Obstacle != "":
 		return p.Obstacle
 	case s.Disabled:
-		return "automatic repairs are turned off"
+		return peer.ObstacleRepairsOff
 	case s.OutOfService:
 		return "the node has been taken out of service"
 	case s.InMinority && !p.needsNodeRestart():
@@ -146,7 +146,7 @@ func (s situation) obstacleTo(p problem) string {
 	case s.DiskError != nil:
 		return s.DiskError.Error()
 	case s.NoPeerServes && p.isHang():
-		return "no other node is serving clients, so the cause may be outside this node"
+		return peer.ObstacleNoPeerServes
 	case s.LacksData && p.needsNodeRestart():
 		return "the node has no data for one of its replicas, so `warren up` must check whether a restart is safe"
 	case s.RestartError != nil && p.needsNodeRestart():

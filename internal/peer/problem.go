@@ -27,6 +27,14 @@ func ProblemKinds() []ProblemKind {
 	}
 }
 
+// These are the obstacles that the doctor has to tell from all others, because a person can overrule them.
+const (
+	// ObstacleRepairsOff means that warren:autoRepair is false.
+	ObstacleRepairsOff = "automatic repairs are turned off"
+	// ObstacleNoPeerServes means that the node hangs while no other node is known to work.
+	ObstacleNoPeerServes = "no other node is serving clients, so the cause may be outside this node"
+)
+
 // MaxProblems is the largest number of problems that a status lists.
 const MaxProblems = 20
 
@@ -43,7 +51,7 @@ type Problem struct {
 	Detail string `json:"detail,omitempty"`
 	// Attempts is the number of repairs of this problem within the last hour.
 	Attempts int `json:"attempts,omitempty"`
-	// Obstacle explains why the agent does not repair the problem, such as "automatic repairs are turned off".
+	// Obstacle explains why the agent does not repair the problem, such as [ObstacleRepairsOff].
 	Obstacle string `json:"obstacle,omitempty"`
 	// Exhausted is true if the obstacle is that the attempts have used up the repair budget.
 	Exhausted bool `json:"exhausted,omitempty"`

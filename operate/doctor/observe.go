@@ -405,7 +405,7 @@ type channel struct {
 	Stats      messageStats `json:"message_stats"`
 }
 
-// messageStats contains the message counts and rates of a channel.
+// messageStats contains the message counts and rates of a channel or a queue.
 type messageStats struct {
 	// Publish and Confirm are the total numbers of publishes and confirms.
 	Publish, Confirm int64

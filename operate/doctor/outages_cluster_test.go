@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
@@ -80,6 +81,22 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 		_, q := check(t)
 		assert.Equal(t, plan.Known(40), q.Unacknowledged)
 		runDockerFixes(t, d)
+	})
+	t.Run("redelivery loop", func(t *testing.T) {
+		channel := openChannel(t)
+		_, err := channel.QueueDeclare("poisoned", false, false, true, false, amqp.Table{"x-queue-type": "classic"})
+		require.NoError(t, err)
+		require.NoError(t, channel.Publish("", "poisoned", false, false, amqp.Publishing{}))
+		deliveries, err := channel.Consume("poisoned", "", false, false, false, false, nil)
+		require.NoError(t, err)
+		go func() {
+			for delivery := range deliveries {
+				time.Sleep(50 * time.Millisecond)
+				_ = delivery.Reject(true) // This fails once the test has closed the connection.
+			}
+		}()
+		waitForDiagnosis(t, c, "redelivery-loop") // The statistics of the queue can arrive a little later.
+		assert.Contains(t, waitForDiagnosis(t, c, "redelivery-loop").Summary, "poisoned")
 	})
 	t.Run("full queue", func(t *testing.T) {
 		ctl(t, node, "set_policy", "--priority", "99", "full", queue,

@@ -75,7 +75,7 @@ func reportedByAgent(kind peer.ProblemKind, description string) func(*Status, No
 
 // isObstructed reports whether the agent has a reason not to repair a problem that also applies to a person.
 func isObstructed(p peer.Problem) bool {
-	return p.Obstacle != "" && p.Obstacle != "automatic repairs are turned off"
+	return p.Obstacle != "" && p.Obstacle != peer.ObstacleRepairsOff
 }
 
 func explainStuckNode(e *Examination, n NodeStatus) (string, []string) {
@@ -84,7 +84,7 @@ func explainStuckNode(e *Examination, n NodeStatus) (string, []string) {
 	for _, kind := range []peer.ProblemKind{peer.VMFrozen, peer.BootStalled} {
 		p, _ := n.agentProblem(kind, plan.QueueID{})
 		// The agent of a cluster's only node would wait for another node forever.
-		waitsInVain := len(e.Status.Nodes) == 1 && strings.HasPrefix(p.Obstacle, "no other node")
+		waitsInVain := len(e.Status.Nodes) == 1 && p.Obstacle == peer.ObstacleNoPeerServes
 		if isObstructed(p) && !waitsInVain {
 			return explanation, []string{
 				dockerLogs(n.Container), doNotRestart(n, p.Obstacle),

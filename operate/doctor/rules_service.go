@@ -536,10 +536,13 @@ var trafficRules = []rule[struct{}]{
 	{
 		kind: "redelivery-loop", isWarning: true,
 		check: func(s *Status, _ struct{}) string {
-			users := s.usersOfChannels(func(c channelRates) bool {
-				return c.Stats.Redelivered.Rate >= 1 && c.Stats.Acknowledged.Rate == 0
-			})
-			return reportIf(users != "", "some channels receive messages again, and acknowledge none%s", users)
+			users := s.usersOfChannels(channelRates.onlyRedelivers)
+			rates := map[string]int64{}
+			for _, q := range s.service.queueRates {
+				rates[QueueName(q.QueueID)] = int64(q.Stats.Redelivered.Rate)
+			}
+			return reportIf(users != "", "some channels receive messages again, and acknowledge none%s%s", users,
+				largest("queues with the most redeliveries per second", rates, formatInt))
 		},
 		explain: func(*Examination, struct{}) (string, []string) {
 			return "A consumer keeps requeuing messages that it cannot process, while other messages wait.",
@@ -579,7 +582,8 @@ var logRules = []rule[loggedError]{{
 }}
 
 var uncheckedRules = []rule[string]{{
-	kind: "not-checked", isWarning: true,
+	// This is a failure, because a check that could not run has not passed.
+	kind:   "not-checked",
 	causes: append([]Kind{"client-check-failed", "process-hung", "management-unresponsive"}, nodeUnavailableKinds...),
 	check:  func(_ *Status, reason string) string { return "could not " + reason },
 	explain: func(e *Examination, _ string) (string, []string) {

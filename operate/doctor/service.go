@@ -77,6 +77,8 @@ type service struct {
 	channels     []channelRates
 	limits       []limits
 	loggedErrors []loggedError
+	// queueRates is only read if a channel is in a redelivery loop, because the list is expensive.
+	queueRates []queueRates
 	// outOfDescriptors lists the nodes that have recently logged a lack of file descriptors.
 	outOfDescriptors []string
 	// unchecked describes each check that could not be made, with the reason.
@@ -175,6 +177,16 @@ type channelRates struct {
 	Stats       messageStats `json:"message_stats"`
 }
 
+func (c channelRates) onlyRedelivers() bool {
+	return c.Stats.Redelivered.Rate >= 1 && c.Stats.Acknowledged.Rate == 0
+}
+
+// queueRates describes what happens to the messages of a queue.
+type queueRates struct {
+	plan.QueueID
+	Stats messageStats `json:"message_stats"`
+}
+
 // limits contains the limits of either a user or a virtual host, such as "max-connections".
 type limits struct {
 	User, VHost string
@@ -215,7 +227,12 @@ func checkService(ctx context.Context, c *cluster.Cluster, s *Status) service {
 		}
 	}
 	wg.Go(func() { check.connect(ctx) })
-	wg.Go(func() { check.list(ctx, "channels", "?columns=user,vhost,message_stats", &check.channels) })
+	wg.Go(func() {
+		check.list(ctx, "channels", "?columns=user,vhost,message_stats", &check.channels)
+		if slices.ContainsFunc(check.channels, channelRates.onlyRedelivers) {
+			check.list(ctx, "queues", "?columns=vhost,name,message_stats", &check.queueRates)
+		}
+	})
 	wg.Go(func() {
 		check.list(ctx, "connections", "?columns=node,user,vhost,state,channels,user_provided_name",
 			&check.connections)

@@ -166,6 +166,8 @@ func serviceDiagnosisTests() []diagnosisTest {
 		})},
 		{"messages-unroutable", "app in /", "declare", withService(service{channels: []channelRates{futile}})},
 		{"redelivery-loop", "app in /", "Stop the", withService(service{channels: []channelRates{futile}})},
+		{"redelivery-loop", "ha_queue (5)", "Stop the",
+			withService(service{channels: []channelRates{futile}, queueRates: []queueRates{{haQueue, futile.Stats}}})},
 		{"client-errors", "login refused", "warren logs",
 			withService(service{loggedErrors: []loggedError{{reason: "login refused", count: 3}}})},
 		{"not-checked", "could not look", "warren doctor", withService(service{unchecked: []string{"look"}})},
@@ -200,6 +202,12 @@ func TestBusyClusterGetsNoDiagnosis(t *testing.T) {
 	})
 	assert.Empty(t, status.Problems())
 	assert.Equal(t, plan.Known(40), status.Queues[0].Unacknowledged)
+}
+
+func TestCheckThatCouldNotRunHasNotPassed(t *testing.T) {
+	status := healthyStatus().observedStatus()
+	status.setService(service{unchecked: []string{"look inside rabbit1"}})
+	assert.False(t, status.Healthy())
 }
 
 func TestLoggedErrors(t *testing.T) {

@@ -22,8 +22,8 @@ import (
 var (
 	phaseDesc = prometheus.NewDesc("warren_agent_phase", "Whether the agent is in a phase.",
 		[]string{"phase"}, nil)
-	sinceDesc = prometheus.NewDesc("warren_agent_phase_start_timestamp_seconds", "Unix time at which the phase began.",
-		nil, nil)
+	sinceDesc = prometheus.NewDesc("warren_agent_phase_start_timestamp_seconds",
+		"Unix time at which the phase began.", nil, nil)
 	clockDesc = prometheus.NewDesc("warren_agent_time_seconds", "Current Unix time on the agent's host.", nil,
 		nil)
 	repairsDesc = prometheus.NewDesc("warren_agent_repairs_total", "Repairs that the agent has attempted.",

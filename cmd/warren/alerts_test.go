@@ -35,7 +35,8 @@ func TestStatusShowsTheAlertsThatFire(t *testing.T) {
 		"no alert is firing": {outputsWithPrometheus(t, `{"status":"success","data":{"alerts":[
 			{"labels":{"alertname":"RabbitMQNodeDown"},"state":"pending"}]}}`), "No alerts are firing.\n"},
 		"one alert is firing": {outputsWithPrometheus(t, `{"status":"success","data":{"alerts":[
-			{"labels":{"alertname":"RabbitMQNodeDown","severity":"warning"},"state":"firing","activeAt":"2026-01-02T03:04:05Z",
+			{"labels":{"alertname":"RabbitMQNodeDown","severity":"warning"},"state":"firing",
+			 "activeAt":"2026-01-02T03:04:05Z",
 			 "annotations":{"summary":"Node rabbit1 does not answer."}}]}}`),
 			"\nALERT    RabbitMQNodeDown (warning, for 30s): Node rabbit1 does not answer.\n"},
 		"the query fails": {outputsWithPrometheus(t, `{"status":"error","error":"too busy"}`), "Could not read the alerts: "},

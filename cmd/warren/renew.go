@@ -72,7 +72,8 @@ hook, it finds the certificate through the ` + certbotDirectoryVariable + ` envi
 		"`FILE` with your new certificate, its intermediates and optionally its key (- for standard input)")
 	cmd.Flags().StringVar(&flags.keyFile, "key", "", "`FILE` with the private key for --certificate")
 	cmd.Flags().DurationVar(&flags.alertAfter, "alert-after", 0,
-		"fire the RabbitMQTaskOverdue alert if \"warren renew --alert-after\" does not succeed again within this duration")
+		"fire the RabbitMQTaskOverdue alert if \"warren renew --alert-after\" does not succeed again "+
+			"within this duration")
 	return cmd
 }
 

@@ -47,7 +47,7 @@ func newTimers(opts *options) *cobra.Command {
   renew          every hour, if the stack uses TLS
 
 The command writes the units to a directory and prints how to install them. It also enables the
-RabbitMQTaskOverdue alert, which fires if one of these tasks fails or does not run. The alert will therefore fire
+RabbitMQTaskOverdue alert, which fires if one of these tasks fails or does not run. The alert therefore fires
 if you do not install the units.`,
 		Example: `  # Schedule nightly backups, and keep the last 14 archives
   warren timers --backups /mnt/backups --keep 14

@@ -45,7 +45,8 @@ var (
 		"Quorum queues and streams with fewer replicas than they were declared with.")
 	queuesWithOfflineReplicas = newGauge("warren_queues_with_offline_replicas",
 		"Quorum queues and streams that have a leader, but also offline replicas.")
-	queuesListedAt    = newGauge("warren_queues_last_poll_timestamp_seconds", "Unix time at which the queues were last listed.")
+	queuesListedAt = newGauge("warren_queues_last_poll_timestamp_seconds",
+		"Unix time at which the queues were last listed.")
 	queuesLed         = newGauge("warren_quorum_queue_leaders", "Quorum queues that a node leads.", "node")
 	certificateExpiry = newGauge("warren_certificate_expiration_timestamp_seconds",
 		"Unix time at which the certificate of a host, or an intermediate certificate in its chain, expires.",

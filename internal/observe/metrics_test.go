@@ -305,7 +305,8 @@ func TestOnlyQuorumQueueLeadersAreCounted(t *testing.T) {
 		&fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: {exclusive, exclusive,
 			listedQuorumQueue(r1, allNodes...)}}})
 	assert.InDelta(t, 1, all["warren_quorum_queue_leadersrabbit1"], 0)
-	assert.Contains(t, all, "warren_quorum_queue_leadersrabbit2", "a node without leaders must have a sample too")
+	assert.Contains(t, all, "warren_quorum_queue_leadersrabbit2",
+		"a node without leaders must have a sample too")
 }
 
 func TestUnknownMetricsAreOmitted(t *testing.T) {
@@ -321,7 +322,8 @@ func TestEarliestExpiryInChainIsExported(t *testing.T) {
 		"192.0.2.2": {{NotAfter: now.Add(time.Second)}},
 	}}
 	assert.Equal(t, map[string]float64{
-		"warren_certificate_expiration_timestamp_secondsrabbit2": 1.7e9, "warren_certificate_expiration_timestamp_secondshaproxy-h1": 1.7e9 + 60,
+		"warren_certificate_expiration_timestamp_secondsrabbit2":    1.7e9,
+		"warren_certificate_expiration_timestamp_secondshaproxy-h1": 1.7e9 + 60,
 		"warren_certificate_expiration_timestamp_secondshaproxy-h2": 1.7e9 + 1,
 		"warren_certificate_warning_timestamp_secondsrabbit2":       1.7e9 - month,
 		"warren_certificate_warning_timestamp_secondshaproxy-h1":    1.7e9 + 60 - month,

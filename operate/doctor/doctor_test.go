@@ -126,7 +126,8 @@ func diagnosisTests() []diagnosisTest {
 		{"node-type-mismatch", "rabbit2", "with a new node in place of rabbit2", func(e *examinationFixture) {
 			e.Status.Nodes[1].Type = topology.RAM
 		}},
-		{"network-partition", "rabbit2: has no connection to rabbit1, rabbit3", "docker network inspect warren-test",
+		{"network-partition", "rabbit2: has no connection to rabbit1, rabbit3",
+			"docker network inspect warren-test",
 			func(e *examinationFixture) {
 				e.Status.Nodes[1].Running = []string{"rabbit@rabbit2"}
 			}},
@@ -157,9 +158,10 @@ func diagnosisTests() []diagnosisTest {
 			e.Status.Nodes[1].Connections = 9
 			e.Status.ConnectionMax = 10
 		}},
-		{"no-publisher-confirms", "are not receiving confirms", "warren status --queues", func(e *examinationFixture) {
-			e.Status.Publishers = Publishers{Active: 1, Unconfirmed: 1}
-		}},
+		{"no-publisher-confirms", "are not receiving confirms", "warren status --queues",
+			func(e *examinationFixture) {
+				e.Status.Publishers = Publishers{Active: 1, Unconfirmed: 1}
+			}},
 		{"cookie-mismatch", "rabbit2", "docker restart warren-test-rabbit2",
 			func(e *examinationFixture) { e.Status.Nodes[1].CookieDigest = "another" }},
 		{"cookie-unreadable", "rabbit2", "docker restart warren-test-rabbit2",
@@ -257,11 +259,12 @@ func diagnosisTests() []diagnosisTest {
 			}},
 		{"sidecar-unhealthy", "warren-test-keepalived", "logs --tail 50 warren-test-keepalived",
 			func(e *examinationFixture) { e.Status.Sidecars[0].Health = "unhealthy" }},
-		{"certificate-expiring-soon", "certificate expires on", "warren renew --stack test", func(e *examinationFixture) {
-			e.Status.Certificates = []CertificateStatus{
-				{Subject: "rabbit1", Expires: e.Status.Time.Add(time.Hour), WarnAfter: e.Status.Time.Add(-time.Hour)},
-			}
-		}},
+		{"certificate-expiring-soon", "certificate expires on", "warren renew --stack test",
+			func(e *examinationFixture) {
+				e.Status.Certificates = []CertificateStatus{
+					{Subject: "rabbit1", Expires: e.Status.Time.Add(time.Hour), WarnAfter: e.Status.Time.Add(-time.Hour)},
+				}
+			}},
 		{"certificate-invalid", "clients reject", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", VerifyError: "it has expired"}}
 		}},
@@ -303,9 +306,10 @@ func diagnosisTests() []diagnosisTest {
 			e.Status.LoadBalancers[0].State = "running"
 			e.Status.LoadBalancers[0].Error = "401 Unauthorized"
 		}},
-		{"backend-server-down", "rabbit2: accepts", "docker restart warren-test-haproxy", func(e *examinationFixture) {
-			e.Status.LoadBalancers[0].Servers[1].Status = "DOWN"
-		}},
+		{"backend-server-down", "rabbit2: accepts", "docker restart warren-test-haproxy",
+			func(e *examinationFixture) {
+				e.Status.LoadBalancers[0].Servers[1].Status = "DOWN"
+			}},
 		{"backend-server-stale", "rabbit2: does not accept", "docker restart warren-test-haproxy",
 			func(e *examinationFixture) {
 				e.Status.Nodes[1].AMQP = false

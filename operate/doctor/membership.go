@@ -98,9 +98,9 @@ func (e *Examination) diagnoseDisputedNode(node NodeStatus, findings []string) D
 	explanation, fix := e.explainRejoin(node)
 	return Diagnosis{
 		Name: MembershipMismatch, Severity: Failure, Summary: strings.Join(findings, "; "), Fix: fix,
-		Description: fmt.Sprintf("%s and its peers disagree about which nodes are in the cluster. A node was reset or "+
-			"removed without the other side noticing. Until this is resolved, %s either cannot start or forms a "+
-			"separate cluster, which clients may mistake for the real one. %s",
+		Description: fmt.Sprintf("%s and its peers disagree about which nodes are in the cluster. A node was "+
+			"reset or removed without the other side noticing. Until this is resolved, %s either cannot start or "+
+			"forms a separate cluster, which clients may mistake for the real one. %s",
 			node.Name, node.Name, explanation),
 	}
 }

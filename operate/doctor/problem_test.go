@@ -116,7 +116,8 @@ func problemTests() []problemTest {
 			s.Nodes[1].LoginRejected = true
 			s.Nodes[1].WithoutQueues = true
 		}},
-		{"amqp-listener-down", node, Failure, "does not listen", func(s *statusFixture) { s.Nodes[1].AMQP = false }},
+		{"amqp-listener-down", node, Failure, "does not listen",
+			func(s *statusFixture) { s.Nodes[1].AMQP = false }},
 		{"node-drained", node, Failure, "maintenance", func(s *statusFixture) { s.Nodes[1].Drained = true }},
 		{"node-drained", node, Failure, "maintenance", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "running", true, false)
@@ -155,9 +156,10 @@ func problemTests() []problemTest {
 		{"file-descriptors-near-limit", node, Warning, "80 of at most 100 open files", func(s *statusFixture) {
 			s.Nodes[1].Descriptors = Usage{80, 100}
 		}},
-		{"erlang-processes-near-limit", node, Warning, "80 of at most 100 Erlang processes", func(s *statusFixture) {
-			s.Nodes[1].Processes = Usage{80, 100}
-		}},
+		{"erlang-processes-near-limit", node, Warning, "80 of at most 100 Erlang processes",
+			func(s *statusFixture) {
+				s.Nodes[1].Processes = Usage{80, 100}
+			}},
 		{"connections-near-limit", node, Warning, "80 of at most 100 connections", func(s *statusFixture) {
 			s.ConnectionMax = 100
 			s.Nodes[1].Connections = 80
@@ -232,15 +234,16 @@ func problemTests() []problemTest {
 				s.Queues[0].Leader = ""
 				s.Queues[0].Online = nil
 			}},
-		{"frequent-leader-elections", "", Failure, "10 of 11 quorum queues started an election", func(s *statusFixture) {
-			for i := range 10 {
-				electing := s.Queues[0]
-				electing.Name = strconv.Itoa(i)
-				electing.Electing = true
-				electing.Leader = electing.Members[i%3]
-				s.Queues = append(s.Queues, electing)
-			}
-		}},
+		{"frequent-leader-elections", "", Failure, "10 of 11 quorum queues started an election",
+			func(s *statusFixture) {
+				for i := range 10 {
+					electing := s.Queues[0]
+					electing.Name = strconv.Itoa(i)
+					electing.Electing = true
+					electing.Leader = electing.Members[i%3]
+					s.Queues = append(s.Queues, electing)
+				}
+			}},
 		{"replica-not-voting", queueName, Warning, "replicas on rabbit3 are not voters", func(s *statusFixture) {
 			s.Queues[0].NonVoters = []string{"rabbit@rabbit3"}
 		}},

@@ -118,8 +118,7 @@ var serverRules = []rule[server]{
 		},
 		explain: func(_ *Examination, entry server) (string, []string) {
 			explanation := "The load balancer is sending clients to a node that does not accept them. Its health " +
-				"check " +
-				"has not detected the failure yet, or is not working."
+				"check has not detected the failure yet, or is not working."
 			return explanation, restartBalancerIfPersistent(entry.balancer)
 		},
 	},
@@ -146,8 +145,7 @@ var spreadRules = []rule[NodeSpread]{
 		},
 		explain: func(e *Examination, _ NodeSpread) (string, []string) {
 			explanation := "The load balancer considers the node healthy, but sends it no connections. The other " +
-				"nodes " +
-				"are carrying its share of the load."
+				"nodes are carrying its share of the load."
 			return explanation, restartBalancerCommands(e.Status.LoadBalancer.Container)
 		},
 	},

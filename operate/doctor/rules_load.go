@@ -51,9 +51,8 @@ var nodeWarnings = []rule[NodeStatus]{
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			explanation := "When a node reaches its memory high watermark, it blocks publishers in the whole " +
-				"cluster. " +
-				"When it reaches its container's memory limit, it is killed. If another node fails, this node needs " +
-				"more memory to take over that node's clients and queues."
+				"cluster. When it reaches its container's memory limit, it is killed. If another node fails, this node " +
+				"needs more memory to take over that node's clients and queues."
 			return explanation, []string{
 				dockerExec(n, "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
 				"# Consume the queued messages, or raise warren:memoryLimit and deploy:", e.upCommand(),
@@ -99,8 +98,7 @@ var nodeWarnings = []rule[NodeStatus]{
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "A node that runs out of Erlang processes crashes. Every connection, channel and queue " +
-				"uses " +
-				"several. The most likely cause is a client that opens channels and never closes them."
+				"uses several. The most likely cause is a client that opens channels and never closes them."
 			return explanation,
 				[]string{dockerExec(n, "rabbitmqctl", "list_connections", "user", "peer_host", "channels")}
 		},
@@ -158,8 +156,8 @@ var clusterRules = []rule[struct{}]{
 	},
 	{
 		kind: "no-publisher-confirms",
-		causes: []Kind{"queue-without-leader", "frequent-leader-elections", "memory-alarm", "disk-alarm", "queue-full",
-			"queue-stopped", "process-hung", "raft-stalled"},
+		causes: []Kind{"queue-without-leader", "frequent-leader-elections", "memory-alarm", "disk-alarm",
+			"queue-full", "queue-stopped", "process-hung", "raft-stalled"},
 		check: func(s *Status, _ struct{}) string {
 			p := s.Publishers
 			// Unconfirmed counts channels, not messages. Report the problem if at least half of the publishing
@@ -194,8 +192,7 @@ var clusterRules = []rule[struct{}]{
 
 func explainConnectionLimit[T any](e *Examination, _ T) (string, []string) {
 	explanation := "At the connection limit, nodes refuse new clients and the load balancer makes them wait. " +
-		"When " +
-		"a node fails or restarts, the other nodes need spare capacity for its clients."
+		"When a node fails or restarts, the other nodes need spare capacity for its clients."
 	return explanation, []string{
 		"# Look for a client that does not close its connections:",
 		dockerExec(e.anyNode(), "rabbitmqctl", "list_connections", "user", "peer_host"),

@@ -14,8 +14,8 @@ import (
 
 // nodeUnavailableKinds are the kinds of problem that make a node unavailable to its peers.
 var nodeUnavailableKinds = []Kind{
-	"node-missing", "disk-missing", "node-down", "node-paused", "node-not-started", "app-stopped", RaftSystemStopped,
-	"node-drained", "cookie-mismatch", "network-partition", MembershipMismatch,
+	"node-missing", "disk-missing", "node-down", "node-paused", "node-not-started", "app-stopped",
+	RaftSystemStopped, "node-drained", "cookie-mismatch", "network-partition", MembershipMismatch,
 	"crash-loop", "vm-frozen", "boot-stalled",
 }
 
@@ -79,16 +79,14 @@ var nodeRules = []rule[NodeStatus]{
 			hasContainer := func(n NodeStatus) bool { return n.State != cluster.StateMissing }
 			if !slices.ContainsFunc(e.Status.Nodes, hasContainer) {
 				explanation := "None of the nodes has a container on this machine. The stack most likely runs on " +
-					"another " +
-					"machine."
+					"another machine."
 				return explanation, []string{
 					"# Run warren on the machine that hosts the stack. Deploy only if this is the right machine:",
 					e.upCommand(),
 				}
 			}
-			explanation := "The node's container was removed, or a deployment did not finish. `warren up` creates " +
-				"a new " +
-				"container. If the node's volume still exists, the node keeps its data."
+			explanation := "The node's container was removed, or a deployment did not finish. `warren up` creates a " +
+				"new container. If the node's volume still exists, the node keeps its data."
 			return explanation, []string{e.upCommand()}
 		},
 	},
@@ -100,8 +98,7 @@ var nodeRules = []rule[NodeStatus]{
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "The node's container is paused. Its connections stay open but get no response, so " +
-				"clients " +
-				"hang until they time out."
+				"clients hang until they time out."
 			return explanation, []string{shellCommand("docker", "unpause", n.Container)}
 		},
 	},
@@ -113,8 +110,8 @@ var nodeRules = []rule[NodeStatus]{
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "The node's disk is probably not mounted. The node refuses to start with an empty " +
-				"directory, " +
-				"so it remains a cluster member and nothing is lost. Docker retries the start at least once a minute."
+				"directory, so it remains a cluster member and nothing is lost. Docker retries the start at least once " +
+				"a minute."
 			return explanation, []string{
 				"# On the node's host, check which file system contains the directory, and mount the correct one:",
 				shellCommand("findmnt", "--target", n.DataDirectory),
@@ -139,8 +136,7 @@ var nodeRules = []rule[NodeStatus]{
 			explanation := monitoring.RunbookNodeDown
 			if 2*len(e.Status.respondingNodes()) <= len(e.Status.Nodes) {
 				explanation = "The node is down, and too few nodes respond to form a majority. Without a majority, " +
-					"quorum " +
-					"queues cannot confirm or deliver messages. The messages remain on the nodes' volumes."
+					"quorum queues cannot confirm or deliver messages. The messages remain on the nodes' volumes."
 			}
 			if n.State == "exited" {
 				return explanation, []string{
@@ -170,9 +166,8 @@ var nodeRules = []rule[NodeStatus]{
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			explanation := "The node's queue replicas have stopped, usually because its disk was full or had " +
-				"errors. " +
-				"Their data is still on the disk. Until the node is restarted, it cannot confirm messages and may " +
-				"reject every login."
+				"errors. Their data is still on the disk. Until the node is restarted, it cannot confirm messages and " +
+				"may reject every login."
 			return explanation, []string{
 				dockerLogs(n.Container),
 				"# Resolve what the agent reports, and make sure that the disk works and has free space. If the",
@@ -209,9 +204,8 @@ var nodeRules = []rule[NodeStatus]{
 				e.Stack) +
 				" | "
 			explanation := "The node rejects the administrator's username or password, so clients that use the " +
-				"stack's " +
-				"AMQP URLs are rejected too. Either the user was changed with rabbitmqctl, or a deployment with a new " +
-				"password was refused or interrupted before it reached the node."
+				"stack's AMQP URLs are rejected too. Either the user was changed with rabbitmqctl, or a deployment " +
+				"with a new password was refused or interrupted before it reached the node."
 			return explanation, []string{
 				"# Check whether the user exists:",
 				dockerExec(n, "rabbitmqctl", "list_users"),
@@ -236,8 +230,7 @@ var nodeRules = []rule[NodeStatus]{
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "RabbitMQ has not started in this container yet. If it takes longer than two minutes, " +
-				"check " +
-				"the log for the reason."
+				"check the log for the reason."
 			return explanation, []string{dockerLogs(n.Container)}
 		},
 	},
@@ -250,8 +243,7 @@ var nodeRules = []rule[NodeStatus]{
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "The Erlang VM is running, but RabbitMQ is not. It is still starting, is waiting for " +
-				"other " +
-				"nodes, or was stopped with `rabbitmqctl stop_app`."
+				"other nodes, or was stopped with `rabbitmqctl stop_app`."
 			if n.agentReport().Booting {
 				return explanation, []string{
 					"# The node is still booting. Start any other nodes that are down, and check again in a minute:",
@@ -276,8 +268,7 @@ var nodeRules = []rule[NodeStatus]{
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			explanation := "The node accepts AMQP clients, but its management API does not respond in time. The " +
-				"node is " +
-				"either overloaded or still waiting for a peer that is down."
+				"node is either overloaded or still waiting for a peer that is down."
 			return explanation, append([]string{
 				"# Check again in a minute. If the problem persists:",
 				dockerExec(n, "rabbitmq-diagnostics", "check_running"),
@@ -291,8 +282,7 @@ var nodeRules = []rule[NodeStatus]{
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "RabbitMQ is running, but clients cannot connect. Its listeners are closed, or the port " +
-				"is " +
-				"not published."
+				"is not published."
 			return explanation, []string{
 				dockerExec(n, "rabbitmq-diagnostics", "listeners"),
 				dockerExec(n, "rabbitmqctl", "resume_listeners"),
@@ -308,8 +298,7 @@ var nodeRules = []rule[NodeStatus]{
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "A node in maintenance mode accepts no clients and leads no queues. Either it was " +
-				"drained by " +
-				"hand, or a restart was interrupted."
+				"drained by hand, or a restart was interrupted."
 			return explanation, []string{dockerExec(n, "rabbitmq-upgrade", "revive")}
 		},
 	},
@@ -337,8 +326,7 @@ var nodeRules = []rule[NodeStatus]{
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			explanation := "A disc node stores the cluster's metadata on disk, while a RAM node loads it from the " +
-				"disc " +
-				"nodes at startup. To change the type of a node, RabbitMQ has to delete all of the node's data."
+				"disc nodes at startup. To change the type of a node, RabbitMQ has to delete all of the node's data."
 			return explanation, []string{
 				"# Either set nodeTypes to the node's actual type, or list the nodes by name in warren:nodes",
 				"# with a new node in place of " + n.Name + ". Then deploy:",
@@ -409,9 +397,8 @@ var nodeRules = []rule[NodeStatus]{
 func explainPartition(e *Examination, n NodeStatus) (string, []string) {
 	if len(n.Partitions) > 0 {
 		explanation := "The network between the nodes was cut, and both sides kept running (split brain). Their " +
-			"state " +
-			"has diverged, so one side must discard its changes. With cluster_partition_handling = autoheal or " +
-			"pause_minority, RabbitMQ does this automatically within a minute."
+			"state has diverged, so one side must discard its changes. With cluster_partition_handling = autoheal " +
+			"or pause_minority, RabbitMQ does this automatically within a minute."
 		return explanation, []string{
 			"# If the partition persists, choose which side to discard. A restarted node adopts the other side's " +
 				"state.",
@@ -435,9 +422,8 @@ var uniformityRules = []rule[NodeStatus]{
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "The node's Erlang cookie differs from the stack's. The other nodes reject its " +
-				"connections, " +
-				"either now or after its next restart, and log 'Invalid challenge reply'. Restarting the container " +
-				"restores the stack's cookie."
+				"connections, either now or after its next restart, and log 'Invalid challenge reply'. Restarting the " +
+				"container restores the stack's cookie."
 			return explanation, restartNodeCommands(n)
 		},
 	},
@@ -479,9 +465,8 @@ var uniformityRules = []rule[NodeStatus]{
 		},
 		explain: func(e *Examination, _ NodeStatus) (string, []string) {
 			explanation := "The node runs a different RabbitMQ release series than the stack outputs specify. " +
-				"Either an " +
-				"upgrade was refused or interrupted, or an image tag now points to another version. `warren up` " +
-				"completes the upgrade, or explains why it cannot."
+				"Either an upgrade was refused or interrupted, or an image tag now points to another version. `warren " +
+				"up` completes the upgrade, or explains why it cannot."
 			return explanation, []string{e.upCommand()}
 		},
 	},

@@ -46,14 +46,12 @@ var classicRules = []rule[*plan.Queue]{
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
 			explanation := "A classic queue is stored on a single node. It is unavailable while that node is down, " +
-				"and " +
-				"is lost if the node's disk fails. A quorum queue (x-queue-type=quorum) is replicated. The type of an " +
-				"existing queue cannot be changed."
+				"and is lost if the node's disk fails. A quorum queue (x-queue-type=quorum) is replicated. The type of " +
+				"an existing queue cannot be changed."
 			return explanation, []string{
 				"# To keep the messages, move them to a new quorum queue: see `warren move-queue --help`.",
 				"# Otherwise, stop the queue's clients, then delete it with its bindings. This fails if it has " +
-					"messages or " +
-					"consumers:",
+					"messages or consumers:",
 				queueCommand(e.anyNode(), q.QueueID, "rabbitmqctl", "delete_queue",
 					[]string{"--if-empty", "--if-unused"}),
 				"# Then have the application declare it as a quorum queue. If it is in the stack's definitions " +
@@ -146,8 +144,7 @@ var replicaRules = []rule[*plan.Queue]{
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
 			explanation := "A new replica only counts towards the majority once it has caught up. Until then, do " +
-				"not " +
-				"stop or remove the nodes that host the queue's other replicas."
+				"not stop or remove the nodes that host the queue's other replicas."
 			return explanation,
 				[]string{"# Check again in a minute. If the problem persists:", e.replicaStatusCommand(q)}
 		},
@@ -166,8 +163,7 @@ var replicaRules = []rule[*plan.Queue]{
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
 			explanation := "A replica is missing messages that the others have. It was offline, or its node or " +
-				"network " +
-				"is slow. Until it has caught up, do not stop the nodes that host the queue's other replicas."
+				"network is slow. Until it has caught up, do not stop the nodes that host the queue's other replicas."
 			return explanation, []string{
 				"# Check again in a minute. If the lag is not shrinking, the node is overloaded or its disk is slow:",
 				e.replicaStatusCommand(q),
@@ -204,9 +200,9 @@ var replicaRules = []rule[*plan.Queue]{
 		},
 		explain: func(e *Examination, _ *plan.Queue) (string, []string) {
 			explanation := "Frameworks such as Symfony Messenger and Laravel declare a delay queue with x-expires " +
-				"before " +
-				"each publish. That renews the expiry of a classic queue, but a quorum queue still expires. RabbitMQ " +
-				"then deletes the queue with the messages that are waiting in it, and does not dead-letter them."
+				"before each publish. That renews the expiry of a classic queue, but a quorum queue still expires. " +
+				"RabbitMQ then deletes the queue with the messages that are waiting in it, and does not dead-letter " +
+				"them."
 			return explanation, []string{
 				"# Have the application declare the queue as a classic queue, or without an expiry. If the virtual host",
 				"# has default_queue_type: quorum, change that to classic in the definitions file and deploy:",

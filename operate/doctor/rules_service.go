@@ -563,7 +563,9 @@ func (e *Examination) redeclareCommands() []string {
 // what they do.
 var logRules = []rule[loggedError]{{
 	kind: "client-errors", isWarning: true,
-	causes: []Kind{"client-check-failed", "limit-reached", "queue-down", "queue-stopped", "queue-without-leader"},
+	causes: []Kind{
+		"client-check-failed", "limit-reached", "queue-down", "queue-stopped", "queue-without-leader",
+	},
 	check: func(s *Status, e loggedError) string {
 		ago := s.Time.Sub(e.last)
 		isLock := strings.Contains(e.reason, "resource_locked") // See ownerRules.
@@ -583,9 +585,10 @@ var logRules = []rule[loggedError]{{
 
 var uncheckedRules = []rule[string]{{
 	// This is a failure, because a check that could not run has not passed.
-	kind:   "not-checked",
-	causes: append([]Kind{"client-check-failed", "process-hung", "management-unresponsive"}, nodeUnavailableKinds...),
-	check:  func(_ *Status, reason string) string { return "could not " + reason },
+	kind: "not-checked",
+	causes: append([]Kind{"client-check-failed", "process-hung", "management-unresponsive"},
+		nodeUnavailableKinds...),
+	check: func(_ *Status, reason string) string { return "could not " + reason },
 	explain: func(e *Examination, _ string) (string, []string) {
 		return "A check could not be made, so the cluster may have a problem that is not listed.", []string{
 			"# Check again. If the problem persists, look for an overloaded node or for errors in the log:",

@@ -26,8 +26,8 @@ func TestOnlyAlertsOfRedundantContainersAreSilenced(t *testing.T) {
 	// On a single host, no other load balancer or monitoring container could take over, so only the node's own
 	// alerts are silenced.
 	assert.Equal(t, []string{"node=rabbit1", "container=warren-prod-rabbit1"}, patterns(nil, false))
-	// With three hosts, the alerts of the other containers on rabbit1's host are silenced too. RabbitMQQueueDown is
-	// added because the node has classic queues.
+	// With three hosts, the alerts of the other containers on rabbit1's host are silenced too. RabbitMQQueueDown
+	// is added because the node has classic queues.
 	assert.Equal(t, []string{
 		"node=rabbit1",
 		"container=warren-prod-rabbit1|warren-prod-haproxy-h1|warren-prod-prometheus-h1|warren-prod-alertmanager-h1",

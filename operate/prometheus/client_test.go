@@ -61,9 +61,11 @@ func TestPrometheusIsQueriedOverTLS(t *testing.T) {
 func TestAlertsThatMatterMostComeFirst(t *testing.T) {
 	//nolint:lll // test data
 	client, requests := clientWithResponse(t, 200, `{"status":"success","data":{"alerts":[
-		{"labels":{"alertname":"RabbitMQNodeDown","severity":"warning"},"state":"firing","activeAt":"2026-01-02T03:04:05Z",
+		{"labels":{"alertname":"RabbitMQNodeDown","severity":"warning"},"state":"firing",
+		 "activeAt":"2026-01-02T03:04:05Z",
 		 "annotations":{"summary":"Node rabbit1 does not answer.","description":"It does not run.","fix":"one\ntwo"}},
-		{"labels":{"alertname":"RabbitMQNoBackendServers","severity":"critical"},"state":"pending","annotations":{}},
+		{"labels":{"alertname":"RabbitMQNoBackendServers","severity":"critical"},"state":"pending",
+		 "annotations":{}},
 		{"labels":{"alertname":"RabbitMQNoMajority","severity":"critical"},"state":"firing","annotations":{}}]}}`)
 	alerts, err := client.Alerts(t.Context())
 	require.NoError(t, err)

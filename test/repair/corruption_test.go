@@ -98,7 +98,8 @@ func corruptSegment(t *testing.T, c *cluster.Cluster, node topology.NodeOutput) 
 	return path, "X" + original[1:]
 }
 
-// awaitBudgetAlerts waits until the given number of RabbitMQRepairBudgetExhausted alerts are firing for a node.
+// awaitBudgetAlerts waits until the given number of RabbitMQRepairBudgetExhausted alerts are firing for a
+// node.
 func awaitBudgetAlerts(t *testing.T, c *cluster.Cluster, node topology.NodeOutput, want int) {
 	t.Helper()
 	client, err := prometheus.NewClient(c.Outputs())

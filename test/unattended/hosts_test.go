@@ -215,7 +215,8 @@ func TestMaintenanceOfEveryHost(t *testing.T) {
 			require.NoError(t, s.lab.PowerOff(t.Context(), host))
 			if i == 0 { // This host stays off until its alerts would have been sent.
 				s.awaitSilenced(t, node,
-					"RabbitMQNodeDown", "RabbitMQLoadBalancerDown", "PrometheusDown", "AlertmanagerDown", "RabbitMQQueueDown")
+					"RabbitMQNodeDown", "RabbitMQLoadBalancerDown", "PrometheusDown", "AlertmanagerDown",
+					"RabbitMQQueueDown")
 			}
 			require.NoError(t, s.lab.PowerOn(t.Context(), host))
 			state, err := c.State(t.Context(), node.Container)
@@ -234,7 +235,8 @@ func TestMaintenanceOfEveryHost(t *testing.T) {
 	counts := slices.Collect(maps.Values(startReport.Leaders))
 	assert.LessOrEqual(t, slices.Max(counts)-slices.Min(counts), 1, "leaders: %v", startReport.Leaders)
 	for _, diagnosis := range livetest.Diagnoses(t, c) {
-		assert.EqualValues(t, "queue-not-replicated", diagnosis.Name, "the only warning must be about the classic queues")
+		assert.EqualValues(t, "queue-not-replicated", diagnosis.Name,
+			"the only warning must be about the classic queues")
 	}
 	requireClassicMessages(t, c, c.Nodes()...)
 

@@ -68,7 +68,8 @@ func TestTimersAndAlerts(t *testing.T) {
 	// after the next scrape, so wait until Prometheus has scraped the new certificates.
 	renewed, err := c.CertificateOf(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
-	oldCertificates := fmt.Sprintf("warren_certificate_expiration_timestamp_seconds < %d", renewed[0].NotAfter.Unix())
+	oldCertificates := fmt.Sprintf("warren_certificate_expiration_timestamp_seconds < %d",
+		renewed[0].NotAfter.Unix())
 	eventually(t, "the metrics of the renewed certificates", func() bool {
 		samples, err := client.Query(t.Context(), oldCertificates)
 		return err == nil && len(samples) == 0

@@ -41,7 +41,8 @@ func nodeRules(s Stack) []Rule {
 				"when the nodes return.",
 			Fix: []string{s.doctorCommand()},
 			Inhibits: []string{
-				"RabbitMQNodeDown", "RabbitMQNoPublisherConfirms", "RabbitMQNoBackendServers", "RabbitMQQueueWithoutLeader", "RabbitMQQueueDown", "RabbitMQVirtualAddressDown",
+				"RabbitMQNodeDown", "RabbitMQNoPublisherConfirms", "RabbitMQNoBackendServers",
+				"RabbitMQQueueWithoutLeader", "RabbitMQQueueDown", "RabbitMQVirtualAddressDown",
 			},
 		},
 		{
@@ -205,8 +206,8 @@ func queueRules(s Stack) []Rule {
 			Fix:         []string{s.doctorCommand()},
 		},
 		{
-			// This alert requires all nodes to be up, because RabbitMQNodeDown covers the replicas on a stopped node. It
-			// also checks the nodes' own count of stopped replicas, because RabbitMQ lists a stopped replica as
+			// This alert requires all nodes to be up, because RabbitMQNodeDown covers the replicas on a stopped node.
+			// It also checks the nodes' own count of stopped replicas, because RabbitMQ lists a stopped replica as
 			// online while its node is running.
 			Name: "RabbitMQReplicaOffline",
 			When: "all nodes are running, but some queue replicas are offline",
@@ -396,8 +397,9 @@ func repairRules(s Stack) []Rule {
 	repairLogCommand := "warren logs --node {{ $labels.agent }} --since 70m --stack " + s.Name
 	return []Rule{
 		{
-			// The other kinds of problems fire RabbitMQNodeDown, RabbitMQBackendServerDown or RabbitMQReplicaOffline if they persist. A virtual
-			// host that has stopped on all nodes fires none of these, because the load balancers keep the nodes.
+			// The other kinds of problems fire RabbitMQNodeDown, RabbitMQBackendServerDown or RabbitMQReplicaOffline
+			// if they persist. A virtual host that has stopped on all nodes fires none of these, because the load
+			// balancers keep the nodes.
 			Name:     "RabbitMQVHostStopped",
 			When:     "a virtual host has stopped on a running node",
 			Expr:     `warren_agent_problems{job="warren",kind="vhost-stopped"} > 0`,
@@ -443,7 +445,8 @@ func repairRules(s Stack) []Rule {
 }
 
 // certificateSecondsLeft is the number of seconds until a certificate expires.
-const certificateSecondsLeft = `min by (host) (warren_certificate_expiration_timestamp_seconds{job="warren"}) - time()`
+const certificateSecondsLeft = `min by (host) (warren_certificate_expiration_timestamp_seconds{job="warren"})` +
+	` - time()`
 
 func certificateRules(s Stack) []Rule {
 	return []Rule{
@@ -458,9 +461,10 @@ func certificateRules(s Stack) []Rule {
 			Fix:         []string{s.doctorCommand(), "warren renew --stack " + s.Name},
 		},
 		{
-			Name:        "RabbitMQCertificateExpiringSoon",
-			When:        "a certificate has less than 30 days and less than a fifth of its lifetime left",
-			Expr:        certificateSecondsLeft + ` > 0 and min by (host) (warren_certificate_warning_timestamp_seconds{job="warren"}) < time()`,
+			Name: "RabbitMQCertificateExpiringSoon",
+			When: "a certificate has less than 30 days and less than a fifth of its lifetime left",
+			Expr: certificateSecondsLeft + ` > 0` +
+				` and min by (host) (warren_certificate_warning_timestamp_seconds{job="warren"}) < time()`,
 			For:         afterThreeScrapes,
 			Severity:    Warning,
 			Summary:     "The certificate of {{ $labels.host }} expires in {{ $value | humanizeDuration }}.",

@@ -185,7 +185,8 @@ func queuePanels() []Panel {
 			},
 		},
 		{
-			Title: "Redelivered messages", Help: "Messages are redelivered when consumers fail or their connections close.",
+			Title:   "Redelivered messages",
+			Help:    "Messages are redelivered when consumers fail or their connections close.",
 			Unit:    PerSecond,
 			Queries: []Query{{totalRate("rabbitmq_global_messages_redelivered_total"), "redelivered"}},
 		},
@@ -206,7 +207,8 @@ func balancerPanels() []Panel {
 				`{job="haproxy",proxy=~"amqps?",server!~".*-minority"})`, "{{server}}"}},
 		},
 		{
-			Title: "Active backend servers", Help: "If no server is in use, publishers receive no confirms.", Unit: Count,
+			Title: "Active backend servers", Help: "If no server is in use, publishers receive no confirms.",
+			Unit:    Count,
 			Queries: []Query{{`haproxy_backend_active_servers{job="haproxy",proxy="amqp"}`, "{{balancer}}"}},
 		},
 		{

@@ -20,12 +20,12 @@ const (
 const (
 	RunbookQueueWithoutLeader = "A majority of the queue's replicas is unavailable. Clients cannot publish to " +
 		"the queue or consume from it until enough replicas are back. No confirmed messages are lost."
-	RunbookFrequentLeaderElections = "A queue cannot confirm messages while it is electing a leader. Elections " +
-		"repeat when nodes vote too slowly because their CPUs or disks are overloaded, or when nodes keep " +
-		"losing their connections to each other."
-	RunbookNoPublisherConfirms = "Publishers are not receiving confirms. Their queues may be full and rejecting " +
-		"messages or may have lost their majority, or an alarm may be blocking the publishers. Messages that " +
-		"have not been confirmed are not safely stored."
+	RunbookFrequentLeaderElections = "A queue cannot confirm messages while it is electing a leader. " +
+		"Elections repeat when nodes vote too slowly because their CPUs or disks are overloaded, or when nodes " +
+		"keep losing their connections to each other."
+	RunbookNoPublisherConfirms = "Publishers are not receiving confirms. Their queues may be full and " +
+		"rejecting messages or may have lost their majority, or an alarm may be blocking the publishers. " +
+		"Messages that have not been confirmed are not safely stored."
 	RunbookQueueUnderReplicated = "The queue tolerates fewer node failures than it should. Either it was " +
 		"declared while nodes were missing, or a node has lost its replica."
 	RunbookReplicaOffline = "The queue keeps working as long as a majority of its replicas is online. " +
@@ -33,8 +33,8 @@ const (
 		"connected to a node whose replica has stopped receive nothing."
 	RunbookQueueDown = "A classic queue is available only while its node is running. Its messages are " +
 		"stored only on that node's disk."
-	RunbookQueueWithoutConsumers = "The queue contains messages but has no consumers. The messages stay in the " +
-		"queue until a consumer connects."
+	RunbookQueueWithoutConsumers = "The queue contains messages but has no consumers. The messages stay in " +
+		"the queue until a consumer connects."
 	RunbookLeadersUnbalanced = "A queue's leader does most of the queue's work. After some nodes have " +
 		"restarted, most leaders are on the remaining nodes, which then carry most of the load."
 )

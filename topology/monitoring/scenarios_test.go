@@ -220,9 +220,11 @@ var scenarios = []scenario{
 		nearMisses: []string{"RabbitMQNodeDown", "RabbitMQBackendServerDown", "RabbitMQNetworkPartition"},
 	},
 	{
-		name:       "a node stops",
-		changes:    nodesDown(samplesIn1Hour, "rabbit2"),
-		firing:     map[time.Duration][]string{2 * time.Minute: nil, 3*time.Minute + 15*time.Second: {"RabbitMQNodeDown"}},
+		name:    "a node stops",
+		changes: nodesDown(samplesIn1Hour, "rabbit2"),
+		firing: map[time.Duration][]string{
+			2 * time.Minute: nil, 3*time.Minute + 15*time.Second: {"RabbitMQNodeDown"},
+		},
 		nearMisses: []string{"RabbitMQQueueMetricsMissing"},
 	},
 	{
@@ -237,7 +239,8 @@ var scenarios = []scenario{
 		name:    "all nodes stop, and the load balancer has no servers",
 		changes: nodesDown(samplesIn1Hour, nodeNames...),
 		firing: map[time.Duration][]string{
-			time.Minute + 10*time.Second: nil, time.Minute + 30*time.Second: {"RabbitMQNoMajority", "RabbitMQNoBackendServers"},
+			time.Minute + 10*time.Second: nil,
+			time.Minute + 30*time.Second: {"RabbitMQNoMajority", "RabbitMQNoBackendServers"},
 		},
 	},
 	{
@@ -422,7 +425,9 @@ var scenarios = []scenario{
 	{
 		name:    "a monitored queue loses its consumers",
 		changes: map[string]string{queueSeries("consumers"): stepAfterOneMinute("1", "0")},
-		firing:  map[time.Duration][]string{10 * time.Minute: nil, 12 * time.Minute: {"RabbitMQQueueWithoutConsumers"}},
+		firing: map[time.Duration][]string{
+			10 * time.Minute: nil, 12 * time.Minute: {"RabbitMQQueueWithoutConsumers"},
+		},
 	},
 	{
 		name: "a monitored queue without consumers is empty",
@@ -455,7 +460,9 @@ var scenarios = []scenario{
 			// The values are in seconds. The warning period began a day ago.
 			certificateExpiry("rabbit1"): always("2505600"), certificateWarning("rabbit1"): always("-86400"),
 		},
-		firing: map[time.Duration][]string{10 * time.Second: nil, 20 * time.Second: {"RabbitMQCertificateExpiringSoon"}},
+		firing: map[time.Duration][]string{
+			10 * time.Second: nil, 20 * time.Second: {"RabbitMQCertificateExpiringSoon"},
+		},
 	},
 	{
 		name: "a certificate that is valid for six days expires in three",
@@ -481,7 +488,8 @@ var scenarios = []scenario{
 		name:    "all consumers leave",
 		changes: onEveryNode("rabbitmq_global_consumers", `,protocol="amqp091"`, stepAfterOneMinute("2", "0")),
 		firing: map[time.Duration][]string{
-			10 * time.Minute: nil, 12 * time.Minute: {"RabbitMQNoConsumers"}, 45 * time.Minute: {"RabbitMQNoConsumers"},
+			10 * time.Minute: nil, 12 * time.Minute: {"RabbitMQNoConsumers"},
+			45 * time.Minute: {"RabbitMQNoConsumers"},
 		},
 	},
 	{
@@ -522,7 +530,8 @@ var scenarios = []scenario{
 				"7"),
 		},
 		firing: map[time.Duration][]string{
-			time.Minute - 5*time.Second: nil, time.Minute + 5*time.Second: {"RabbitMQMessagesDeadLettered"}, 10 * time.Minute: nil,
+			time.Minute - 5*time.Second: nil, time.Minute + 5*time.Second: {"RabbitMQMessagesDeadLettered"},
+			10 * time.Minute: nil,
 		},
 	},
 	{
@@ -654,7 +663,8 @@ var scenarios = []scenario{
 	{
 		name: "the next backup is overdue",
 		changes: map[string]string{
-			backupSeries("last_success_timestamp_seconds"): always("0"), backupSeries("due_timestamp_seconds"): always("120"),
+			backupSeries("last_success_timestamp_seconds"): always("0"),
+			backupSeries("due_timestamp_seconds"):          always("120"),
 		},
 		firing: map[time.Duration][]string{3 * time.Minute: nil, 5 * time.Minute: {"RabbitMQTaskOverdue"}},
 	},
@@ -757,7 +767,9 @@ var scenarios = []scenario{
 		changes: map[string]string{
 			balancerSeesNodeUp("rabbit2"): stepAfterOneMinute("1", "0"), activeServers: stepAfterOneMinute("3", "2"),
 		},
-		firing: map[time.Duration][]string{2 * time.Minute: nil, 3*time.Minute + 10*time.Second: {"RabbitMQBackendServerDown"}},
+		firing: map[time.Duration][]string{
+			2 * time.Minute: nil, 3*time.Minute + 10*time.Second: {"RabbitMQBackendServerDown"},
+		},
 	},
 }
 

@@ -54,8 +54,8 @@ type Difference struct {
 	// Property is the name of the property, such as "type" or "x-max-length".
 	Property string `json:"property"`
 	// Want is the value in the definitions files, and Found is the value in the cluster.
-	Want  string `json:"want"`
-	Found string `json:"found"`
+	Want  string `json:"desired"`
+	Found string `json:"actual"`
 }
 
 // Plan lists the changes that bring a cluster in line with the definitions files.

@@ -14,11 +14,11 @@ import (
 type Note struct {
 	// Subject names the definition, such as "queue orders in vhost /". It is the subject of a sentence, and
 	// Text is the rest of that sentence.
-	Subject string `json:"thing"`
+	Subject string `json:"subject"`
 	Text    string `json:"text"`
 	// NeedsAction is true if applications may stop working, or messages may be dropped, unless the operator
 	// acts on the note.
-	NeedsAction bool `json:"care,omitempty"`
+	NeedsAction bool `json:"needsAction,omitempty"`
 }
 
 func (n Note) String() string { return n.Subject + " " + n.Text }
@@ -68,7 +68,7 @@ type Imported struct {
 	// removed from Application.
 	Passwords map[string]string `json:"-"`
 	// Plugins lists the required plugins that the target cluster has not enabled, in sorted order.
-	Plugins []string `json:"plugins"`
+	Plugins []string `json:"missingPlugins"`
 }
 
 // Import adapts old, the definitions of another cluster, to the target cluster. existing contains the

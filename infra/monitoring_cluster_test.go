@@ -195,15 +195,15 @@ func startProducer(t *testing.T, s *livestack.Stack) (address string, stop func(
 	}
 }
 
-// startExternalPrometheus starts a Prometheus outside the stack, with the files that `warren monitoring
-// export` writes. It serves at the returned address until stop is called.
+// startExternalPrometheus starts a Prometheus outside the stack, with the files that `warren export
+// monitoring` writes. It serves at the returned address until stop is called.
 func startExternalPrometheus(
 	t *testing.T, s *livestack.Stack, out topology.Outputs,
 ) (address string, stop func()) {
 	t.Helper()
 	dir := t.TempDir()
 	require.NoError(t, os.Chmod(dir, 0o755)) // The image's user must be able to read the files.
-	output, err := s.Warren("monitoring", "export", "--dir", dir).CombinedOutput()
+	output, err := s.Warren("export", "monitoring", "--dir", dir).CombinedOutput()
 	require.NoErrorf(t, err, "%s", output)
 	const file = "scrape_config_files: ['*.scrape.yml']\nrule_files: ['*.rules.yml']\n"
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(file), 0o644))

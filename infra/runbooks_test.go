@@ -374,7 +374,7 @@ func moveAndRebuild(r *operator) {
 	}
 	newStack.consumeBacklog(newStack.connect())
 
-	r.runDocumented("warren export >backup.yaml",
+	r.runDocumented("warren export definitions >backup.yaml",
 		"docker ps -aq --filter label=warren.stack=prod | xargs -r docker rm -f",
 		"docker volume ls -q --filter label=warren.stack=prod | xargs -r docker volume rm",
 		"docker network ls -q --filter label=warren.stack=prod | xargs -r docker network rm")

@@ -125,7 +125,7 @@ instead, the command needs the running cluster, and checks that cluster's newest
 	}
 	flags.addKeyFlag(cmd)
 	cmd.Flags().StringArrayVar(&flags.key.Recipients, "recipient", nil,
-		"encrypt to this age `PUBLIC-KEY` instead of the key in --key (repeatable)")
+		"encrypt to this age `PUBLIC-KEY` instead of the key in --key (can be repeated)")
 	cmd.Flags().BoolVar(&flags.key.Change, "change-key", false,
 		"replace the stack's backup key with the key from --key or --recipient")
 	cmd.Flags().BoolVar(&flags.partial, "partial", false, "accept an archive that is missing durable queues")
@@ -241,7 +241,7 @@ func (o *options) writeBackup(cmd *cobra.Command, name string, flags backupFlags
 		out = cmd.ErrOrStderr()
 	}
 	saveOptions.PrintManifest = func(m backup.Manifest) error {
-		return o.print(out, m, func() error {
+		return o.print(out, summarizeManifest(m), func() error {
 			printManifest(out, m)
 			return nil
 		})

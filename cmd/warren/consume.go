@@ -65,7 +65,7 @@ immediately.`,
 	flags.IntVar(&c.concurrency, "concurrency", 1, "number of messages to handle concurrently")
 	flags.IntVar(&c.dedupSize, "dedup", 0,
 		"skip a message if its ID matches one of the last `N` handled messages (default: off)")
-	flags.DurationVar(&c.processingTime, "work", 0, "simulated processing time for each message")
+	flags.DurationVar(&c.processingTime, "processing-time", 0, "simulated processing time for each message")
 	flags.BoolVar(&c.printBodies, "print", false, "print the body of each message on its own line")
 	return cmd
 }
@@ -101,7 +101,7 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	elapsed := time.Since(start).Seconds()
 	summary := struct {
 		clients.ConsumerStats
-		Seconds float64 `json:"seconds"`
+		Seconds float64 `json:"durationSeconds"`
 	}{stats, elapsed}
 	// The summary is printed even after a failure, because it shows how far the consumer got.
 	printErr := c.print(out, summary, func() error { return printConsumerSummary(out, stats, elapsed) })

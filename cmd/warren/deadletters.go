@@ -33,19 +33,19 @@ type deadLetterFlags struct {
 	// selection contains the filters other than age. buildSelection adds olderThan and newerThan to it.
 	selection            deadletters.Selection
 	olderThan, newerThan time.Duration
-	// all is the --all flag. resend and drop require it if no filter is given, so that they do not act on
+	// all is the --all flag. resend and delete require it if no filter is given, so that they do not act on
 	// every message by accident.
 	all bool
 }
 
-// deadLetterFunc implements a dead-letters subcommand. The list subcommand can get several queues. All
-// other subcommands get exactly one.
+// deadLetterFunc implements a dead-letters subcommand. It gets exactly one queue, unless it only counts
+// messages.
 type deadLetterFunc = func(cmd *cobra.Command, queues []deadletters.Queue,
 	selection deadletters.Selection) error
 
 func newDeadLetters(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "dead-letters",
+		Use:   "dead-letters (list | resend | delete)",
 		Short: "Inspect, resend or delete dead-lettered messages",
 		Long: `Inspect dead-lettered messages, send them back to their original queues, or delete them.
 
@@ -57,39 +57,40 @@ is lost, but some may be resent twice.`,
   # Send the messages that consumers of "orders" rejected back to that queue
   warren dead-letters resend --from orders --reason rejected`,
 	}
-	cmd.AddCommand(
-		newDeadLettersList(opts), newDeadLettersShow(opts), newDeadLettersResend(opts), newDeadLettersDrop(opts))
+	addSubcommands(cmd, newDeadLettersList(opts), newDeadLettersResend(opts), newDeadLettersDelete(opts))
 	return cmd
 }
 
 func newDeadLettersList(opts *options) *cobra.Command {
+	var printMessages bool
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "Count dead-lettered messages by queue, reason and age",
+		Short: "Count dead-lettered messages by queue, reason and age, or print them",
 		Long: `Count the messages in the dead-letter queues, grouped by the queue that dead-lettered them and by the
-reason. The messages stay in their queues.`,
+reason. The messages stay in their queues.
+
+With --messages, print the properties, headers and bodies of the messages in one dead-letter queue
+instead. --count then defaults to 10.`,
 		Example: `  # Summarize all dead-letter queues
   warren dead-letters list
 
   # Count only the messages that "orders" dead-lettered in the last hour
-  warren dead-letters list --from orders --newer-than 1h`,
-	}
-	return opts.deadLetterCommand(cmd, opts.listDeadLetters)
-}
+  warren dead-letters list --from orders --newer-than 1h
 
-func newDeadLettersShow(opts *options) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "show",
-		Short: "Print the headers and bodies of dead-lettered messages",
-		Long: "Print the properties, headers and bodies of dead-lettered messages. The messages stay in their " +
-			"queue.",
-		Example: `  # Show the first ten messages
-  warren dead-letters show
-
-  # Show three messages that exceeded their delivery limit, as JSON
-  warren dead-letters show --reason delivery_limit --count 3 --json`,
+  # Print three messages that exceeded their delivery limit
+  warren dead-letters list --messages --reason delivery_limit --count 3`,
 	}
-	return opts.deadLetterCommand(cmd, opts.showDeadLetters)
+	cmd.Flags().BoolVar(&printMessages, "messages", false, "print the messages instead of counting them")
+	return opts.deadLetterCommand(cmd,
+		func(cmd *cobra.Command, queues []deadletters.Queue, selection deadletters.Selection) error {
+			if !printMessages {
+				return opts.listDeadLetters(cmd, queues, selection)
+			}
+			if !cmd.Flags().Changed("count") {
+				selection.Count = 10
+			}
+			return opts.showDeadLetters(cmd, queues, selection)
+		})
 }
 
 func newDeadLettersResend(opts *options) *cobra.Command {
@@ -114,21 +115,21 @@ You must select the messages with at least one filter, or pass --all.`,
 		})
 }
 
-func newDeadLettersDrop(opts *options) *cobra.Command {
+func newDeadLettersDelete(opts *options) *cobra.Command {
 	var yes bool
 	var saveFile string
 	cmd := &cobra.Command{
-		Use:   "drop",
+		Use:   "delete",
 		Short: "Delete dead-lettered messages",
 		Long: `Delete dead-lettered messages permanently. The command shows a summary of the selected messages and
 asks for confirmation first.
 
 You must select the messages with at least one filter, or pass --all.`,
 		Example: `  # Delete the messages that were dead-lettered more than 30 days ago
-  warren dead-letters drop --older-than 720h
+  warren dead-letters delete --older-than 720h
 
   # Delete all messages without a prompt, but keep a copy in a file
-  warren dead-letters drop --all --save dropped.jsonl --yes`,
+  warren dead-letters delete --all --save deleted.jsonl --yes`,
 	}
 	cmd.Flags().StringVar(&saveFile, "save", "",
 		"append the messages to `FILE` as JSON lines before deleting them")
@@ -143,7 +144,7 @@ You must select the messages with at least one filter, or pass --all.`,
 func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cobra.Command {
 	var f deadLetterFlags
 	name := cmd.Name()
-	removesMessages := name == "resend" || name == "drop"
+	removesMessages := name == "resend" || name == "delete"
 
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = o.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
@@ -155,7 +156,7 @@ func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cob
 			return errors.New("select messages with --from, --reason, --id, --older-than, --newer-than or --count, " +
 				"or pass --all")
 		}
-		queueNames, err := f.queueNames(cmd, c, name == "list")
+		queueNames, err := f.queueNames(cmd, c, name == "list" && !cmd.Flags().Changed("messages"))
 		if err != nil {
 			return err
 		}
@@ -170,10 +171,6 @@ func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cob
 		return run(cmd, queues, selection)
 	})
 
-	defaultCount := 0
-	if name == "show" {
-		defaultCount = 10
-	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.queue.Name, "queue", "",
 		"`NAME` of the dead-letter queue (default: detected automatically)")
@@ -187,8 +184,7 @@ func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cob
 		"select messages that were dead-lettered more than this long ago")
 	flags.DurationVar(&f.newerThan, "newer-than", 0,
 		"select messages that were dead-lettered less than this long ago")
-	flags.IntVar(&f.selection.Count, "count", defaultCount,
-		"select at most `N` messages, or 0 for no limit")
+	flags.IntVar(&f.selection.Count, "count", 0, "select at most `N` messages, or 0 for no limit")
 	if removesMessages {
 		flags.BoolVar(&f.all, "all", false, "select all messages")
 	}
@@ -249,7 +245,7 @@ func (f deadLetterFlags) queueNames(
 type deadLetterGroup struct {
 	rabbitmq.QueueName
 	// From is the queue that dead-lettered the messages.
-	From     string `json:"from"`
+	From     string `json:"sourceQueue"`
 	Reason   string `json:"reason"`
 	Messages int    `json:"messages"`
 	// LastHour, LastDay and Older break the count down by age: less than an hour, between an hour and a day,
@@ -258,7 +254,7 @@ type deadLetterGroup struct {
 	LastDay  int `json:"lastDay"`
 	Older    int `json:"older"`
 	// Oldest is the earliest time at which one of the messages was dead-lettered.
-	Oldest time.Time `json:"oldest,omitzero"`
+	Oldest time.Time `json:"oldestAt,omitzero"`
 }
 
 // deadLetterCounter groups messages by virtual host, dead-letter queue, source queue and reason.
@@ -443,7 +439,7 @@ func (o *options) dropDeadLetters(
 		return err
 	}
 	if shown.Count == 0 {
-		return o.printMessageCount(cmd, messages.Result{}, "Dropped", 0)
+		return o.printMessageCount(cmd, messages.Result{}, "Deleted", 0)
 	}
 
 	if err := printDeadLetterGroups(cmd.ErrOrStderr(), counter.groups()); err != nil {
@@ -466,7 +462,7 @@ func (o *options) dropDeadLetters(
 	if err != nil && result.Removed == 0 {
 		return err
 	}
-	printErr := o.printMessageCount(cmd, result, "Dropped", result.Removed)
+	printErr := o.printMessageCount(cmd, result, "Deleted", result.Removed)
 	return errors.Join(printErr, err)
 }
 

@@ -122,7 +122,7 @@ func readDesiredDefinitions(state *live.State, files []string) (*definitions.App
 type drift struct {
 	definitions.ID
 	// Verb is the change that `warren declare` would make, such as "update".
-	Verb        definitions.Verb         `json:"verb"`
+	Verb        definitions.Verb         `json:"action"`
 	Differences []definitions.Difference `json:"differences,omitempty"`
 }
 

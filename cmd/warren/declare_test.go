@@ -30,7 +30,7 @@ func TestCheckFailsOnDrift(t *testing.T) {
 	var drifts []map[string]any
 	require.NoError(t, json.Unmarshal(text.Bytes(), &drifts))
 	assert.Equal(t, "policy", drifts[0]["kind"])
-	assert.Equal(t, "update", drifts[0]["verb"])
+	assert.Equal(t, "update", drifts[0]["action"])
 
 	text.Reset()
 	require.NoError(t, (&options{json: true}).reportDrift(&text, definitions.Plan{}))

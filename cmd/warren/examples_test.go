@@ -52,11 +52,6 @@ func parseCommandLine(args []string) (*cobra.Command, error) {
 		return nil, err
 	}
 	positional := cmd.Flags().Args()
-	if !cmd.Runnable() {
-		// For a command that only groups subcommands, cobra would print the help instead of rejecting an unknown
-		// subcommand. Reject any remaining argument here.
-		return cmd, cobra.NoArgs(cmd, positional)
-	}
 	if err := cmd.ValidateArgs(positional); err != nil {
 		return nil, err
 	}

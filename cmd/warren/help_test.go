@@ -60,3 +60,13 @@ func eachCommand(cmd *cobra.Command, visit func(*cobra.Command)) {
 		eachCommand(sub, visit)
 	}
 }
+
+// A script must notice a mistyped subcommand, such as `warren migrate finsh`.
+func TestMissingOrUnknownSubcommandIsAnError(t *testing.T) {
+	for _, name := range []string{"dead-letters", "export", "migrate"} {
+		_, err := execute(t, name)
+		assert.ErrorContains(t, err, "requires a subcommand")
+		_, err = execute(t, name, "typo")
+		assert.ErrorContains(t, err, "unknown command")
+	}
+}

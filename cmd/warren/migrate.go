@@ -128,9 +128,12 @@ func newMigrate(opts *options) *cobra.Command {
 	c := &migrateCommand{globalOptions: opts}
 	command := &cobra.Command{
 		Use:   "migrate (plan | start | status | finish | abort) --from URL",
-		Short: "Migrate another cluster into this stack while messages keep flowing",
+		Short: "Migrate another cluster into this stack while it is in use (experimental)",
 		Long: `Migrate the users, queues and messages of a running cluster into this stack, while messages keep
 flowing.
+
+This command is experimental, because it infers the behavior of your applications from what RabbitMQ
+reports about them. Rehearse the migration with the same applications in a test environment first.
 
 Run "warren migrate plan", and then "warren migrate start --follow". While that is running, point your
 consumers at the new cluster, and then your producers. When it exits, run "warren migrate finish".
@@ -149,7 +152,7 @@ No message is lost, but some may be delivered twice. You can interrupt any step 
 	command.PersistentFlags().StringArrayVar(&c.amqpURLs, "amqp", nil,
 		"AMQP `URL` at which the stack's nodes can reach the old cluster (repeat for each node; default: the "+
 			"--from hosts on port 5672, or 5671 with TLS)")
-	command.AddCommand(c.newPlan(), c.newStart(), c.newStatus(), c.newFinish(), c.newAbort())
+	addSubcommands(command, c.newPlan(), c.newStart(), c.newStatus(), c.newFinish(), c.newAbort())
 	return command
 }
 
@@ -417,7 +420,7 @@ const maxMigrationRows = 40
 func printMigrationStatus(w io.Writer, status migrate.Status) error {
 	var pending, moved []migrate.QueueStatus
 	for _, q := range status.Queues {
-		if q.ToDo == "" {
+		if q.NextStep == "" {
 			moved = append(moved, q)
 		} else {
 			pending = append(pending, q)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -31,6 +32,9 @@ no NAME, print all outputs, including all passwords.`,
   # Print the AMQP URL for an application, including its password
   warren output amqpUrl
 
+  # Save the CA certificate that TLS clients must trust, which is not a secret
+  warren output caCertificate >ca.pem
+
   # Save all outputs, including the passwords, for use with --outputs
   warren output --json >outputs.json`,
 		Args: cobra.MaximumNArgs(1),
@@ -42,6 +46,11 @@ no NAME, print all outputs, including all passwords.`,
 			out := cmd.OutOrStdout()
 			if len(args) == 0 {
 				return opts.print(out, outputs, func() error { return printAddresses(out, outputs, opts.stack) })
+			}
+
+			if args[0] == "caCertificate" && outputs.CACertificate == "" {
+				return errors.New("TLS is not enabled for this stack: set warren:tls to optional or required, " +
+					"and run `warren up`")
 			}
 
 			// Convert the outputs to a map, so that one can be looked up by its JSON name.
@@ -59,7 +68,7 @@ no NAME, print all outputs, including all passwords.`,
 					strings.Join(slices.Sorted(maps.Keys(all)), ", "))
 			}
 			if text, isText := value.(string); isText && !opts.json {
-				_, err = fmt.Fprintln(out, text)
+				_, err = fmt.Fprintln(out, strings.TrimSuffix(text, "\n"))
 				return err
 			}
 			return printJSON(out, value)
@@ -108,7 +117,7 @@ func printAddresses(out io.Writer, o topology.Outputs, stack string) error {
 	if o.CACertificate == "" {
 		return nil
 	}
-	_, err := fmt.Fprintf(out, "Clients must trust the certificate that `warren ca%s` prints.\n",
-		stackFlag(stack))
+	_, err := fmt.Fprintf(out,
+		"Clients must trust the certificate that `warren output caCertificate%s` prints.\n", stackFlag(stack))
 	return err
 }

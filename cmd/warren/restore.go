@@ -52,9 +52,9 @@ does not exist is declared, together with its bindings.
 Messages that have expired since the backup are dead-lettered, as their queue would have done. The report
 accounts for every message. If any message is unaccounted for, the exit status is not 0.
 
-FILE can also be one or more definitions files from "warren export". They are declared in a running
-cluster that has no queues or users of its own. Users get the passwords that the stack has for them, or
-else random passwords.`,
+FILE can also be one or more definitions files from "warren export definitions". They are declared in a
+running cluster that has no queues or users of its own. Users get the passwords that the stack has for
+them, or else random passwords.`,
 		Example: `  # Recreate a stack from an archive, in an empty directory
   warren restore prod.warren --key backup.key
 
@@ -102,7 +102,7 @@ else random passwords.`,
 		"accept an archive's settings, plugins and messages without asking, even if the archive was not signed "+
 			"with your backup key; use this only if you trust its source")
 	cmd.Flags().StringArrayVar(&flags.queues, "queue", nil,
-		"add the saved messages of the queue `NAME` to the running cluster (repeatable)")
+		"add the saved messages of the queue `NAME` to the running cluster (can be repeated)")
 	cmd.Flags().StringVar(&flags.vhost, "vhost", topology.DefaultVirtualHost,
 		"virtual host of the queues named by --queue")
 	cmd.Flags().StringVar(&flags.image, "image", "",

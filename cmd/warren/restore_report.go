@@ -10,13 +10,42 @@ import (
 	"time"
 
 	"warren/internal/english"
+	"warren/internal/plan"
 	"warren/internal/terminal"
 	"warren/operate/backup"
 )
 
+// manifestSummary describes an archive in the output of --json, independently of the archive format.
+type manifestSummary struct {
+	ID              string         `json:"id"`
+	Stack           string         `json:"stack"`
+	StartedAt       time.Time      `json:"startedAt"`
+	FinishedAt      time.Time      `json:"finishedAt"`
+	WarrenVersion   string         `json:"warrenVersion"`
+	RabbitMQVersion string         `json:"rabbitmqVersion"`
+	Image           string         `json:"image"`
+	SizeBytes       int64          `json:"sizeBytes"`
+	Nodes           []string       `json:"nodes"`
+	Queues          []backup.Queue `json:"queues"`
+	MissingQueues   []plan.QueueID `json:"missingQueues,omitempty"`
+	Omissions       []string       `json:"omissions,omitempty"`
+}
+
+func summarizeManifest(m backup.Manifest) manifestSummary {
+	return manifestSummary{
+		ID: m.ID, Stack: m.Stack, StartedAt: m.Began, FinishedAt: m.Ended,
+		WarrenVersion: m.Warren, RabbitMQVersion: m.RabbitMQ, Image: m.Image, SizeBytes: m.Bytes,
+		Nodes: m.Nodes, Queues: m.Queues, MissingQueues: m.Missing, Omissions: m.Omissions,
+	}
+}
+
 // printReport prints the result of a restore.
 func (o *options) printReport(out io.Writer, r backup.Report) error {
-	return o.print(out, r, func() error {
+	printed := struct {
+		backup.Report
+		Manifest manifestSummary `json:"manifest"` // This field hides the report's own manifest.
+	}{r, summarizeManifest(r.Manifest)}
+	return o.print(out, printed, func() error {
 		if err := printCounts(out, r.Counts); err != nil {
 			return err
 		}

@@ -39,13 +39,12 @@ var commandGroups = []struct {
 	commands []commandConstructor
 }{
 	{"Deploy a cluster:", []commandConstructor{newInit, newPreview, newUp, newDown, newOutput, newImages}},
-	{"Inspect a cluster:",
-		[]commandConstructor{newStatus, newDoctor, newLogs, newDashboard, newMonitoring, newCA}},
+	{"Inspect a cluster:", []commandConstructor{newStatus, newDoctor, newLogs, newDashboard, newExport}},
 	{"Maintain a cluster:", []commandConstructor{newStop, newStart, newRenew, newTimers}},
 	{"Work with queues and messages:", []commandConstructor{
 		newProduce, newConsume, newDeclare, newDeadLetters, newMoveQueue,
 	}},
-	{"Back up and restore:", []commandConstructor{newBackup, newRestore, newRecover, newExport}},
+	{"Back up and restore:", []commandConstructor{newBackup, newRestore, newRecover}},
 	{"Migrate from another cluster:", []commandConstructor{newImport, newMigrate}},
 	{"Test fault tolerance:", []commandConstructor{newVerify, newSoak, newJudge}},
 	{"Other commands:", []commandConstructor{newPulumi, newEnv, newVersion, newLanguagePlugin}},
@@ -99,6 +98,17 @@ and select a stack with --stack if the project has several.`,
 
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
 	return root
+}
+
+// addSubcommands adds subcommands to a command that does nothing by itself, and makes a missing or unknown
+// subcommand an error. By default, Cobra would print the help and exit with status 0.
+func addSubcommands(parent *cobra.Command, subcommands ...*cobra.Command) {
+	parent.AddCommand(subcommands...)
+	parent.Args = cobra.NoArgs
+	parent.RunE = func(cmd *cobra.Command, _ []string) error {
+		cmd.SilenceUsage = false
+		return fmt.Errorf("`%s` requires a subcommand", cmd.CommandPath())
+	}
 }
 
 // defaultStack returns the stack that a command without --stack acts on.

@@ -77,10 +77,10 @@ The exit status is 1 if there is a failure. Warnings do not affect it.`,
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh the status until interrupted")
 	cmd.Flags().BoolVar(&listAllQueues, "queues", false, "list all queues")
-	cmd.Flags().BoolVar(&measureSpread, "spread", false,
+	cmd.Flags().BoolVar(&measureSpread, "check-balancing", false,
 		"open test connections through the load balancer, and show which nodes they reach")
-	cmd.MarkFlagsMutuallyExclusive("watch", "spread")
-	cmd.Flags().DurationVar(&interval, "every", 2*time.Second, "refresh interval for --watch")
+	cmd.MarkFlagsMutuallyExclusive("watch", "check-balancing")
+	cmd.Flags().DurationVar(&interval, "interval", 2*time.Second, "refresh interval for --watch")
 	return cmd
 }
 
@@ -99,7 +99,7 @@ func printNoticeIfSlow(out io.Writer) (stop func() bool) {
 func watchStatus(
 	ctx context.Context, out io.Writer, c *cluster.Cluster, interval time.Duration, format statusFormat,
 ) error {
-	if err := checkPositive("every", interval); err != nil {
+	if err := checkPositive("interval", interval); err != nil {
 		return err
 	}
 	clearScreen := ""

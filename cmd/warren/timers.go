@@ -42,15 +42,15 @@ func newTimers(opts *options) *cobra.Command {
 		Short: "Generate systemd timers for backups and certificate renewal",
 		Long: `Generate systemd units that run routine tasks as the current user, in the current project:
 
-  backup         every night at 03:00, with --backups
-  backup-check   every Sunday at 05:00, with --backups
+  backup         every night at 03:00, with --backup-dir
+  backup-check   every Sunday at 05:00, with --backup-dir
   renew          every hour, if the stack uses TLS
 
 The command writes the units to a directory and prints how to install them. It also enables the
 RabbitMQTaskOverdue alert, which fires if one of these tasks fails or does not run. The alert therefore fires
 if you do not install the units.`,
 		Example: `  # Schedule nightly backups, and keep the last 14 archives
-  warren timers --backups /mnt/backups --keep 14
+  warren timers --backup-dir /mnt/backups --keep 14
 
   # Stop alerting about the tasks, and print how to disable the timers
   warren timers --remove`,
@@ -66,7 +66,7 @@ if you do not install the units.`,
 		}),
 	}
 	cmd.Flags().StringVar(&flags.unitDirectory, "dir", "systemd", "`DIRECTORY` to write the units to")
-	cmd.Flags().StringVar(&flags.backupDirectory, "backups", "",
+	cmd.Flags().StringVar(&flags.backupDirectory, "backup-dir", "",
 		"schedule backups to this `DIRECTORY`, which must exist")
 	cmd.Flags().IntVar(&flags.keep, "keep", 7, "`NUMBER` of backup archives to keep")
 	cmd.Flags().StringVar(&flags.keyFile, "key", "", "`FILE` with the backup key (default ~/.warren/backup.key)")
@@ -84,7 +84,7 @@ func (f timerFlags) selectTimers(outputs topology.Outputs) ([]timers.Timer, erro
 	if f.backupDirectory != "" {
 		series, err := topology.ParseSeries(outputs.RabbitMQSeries)
 		if err != nil || !series.HasBackups() {
-			return nil, fmt.Errorf("--backups requires RabbitMQ 4.3, but the stack runs %s", outputs.RabbitMQSeries)
+			return nil, fmt.Errorf("--backup-dir requires RabbitMQ 4.3, but the stack runs %s", outputs.RabbitMQSeries)
 		}
 		if err := checkPositive("keep", f.keep); err != nil {
 			return nil, err
@@ -94,7 +94,7 @@ func (f timerFlags) selectTimers(outputs topology.Outputs) ([]timers.Timer, erro
 			return nil, err
 		}
 		if _, err := os.ReadDir(directory); err != nil {
-			return nil, fmt.Errorf("--backups: %w", err)
+			return nil, fmt.Errorf("--backup-dir: %w", err)
 		}
 		key := f.keyFile
 		if key != "" {
@@ -112,7 +112,7 @@ func (f timerFlags) selectTimers(outputs topology.Outputs) ([]timers.Timer, erro
 		selected = append(selected, timers.Renewal())
 	}
 	if len(selected) == 0 {
-		return nil, errors.New("the stack has no certificates to renew: pass --backups to schedule backups")
+		return nil, errors.New("the stack has no certificates to renew: pass --backup-dir to schedule backups")
 	}
 	return selected, nil
 }
@@ -203,7 +203,7 @@ func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags time
 	}
 
 	if flags.backupDirectory == "" {
-		cmd.PrintErrln("No backups are scheduled. To schedule them, pass --backups.")
+		cmd.PrintErrln("No backups are scheduled. To schedule them, pass --backup-dir.")
 	}
 	if c.Outputs().Monitoring == nil {
 		cmd.PrintErrln("The stack has no monitoring, so nobody is alerted if a task fails. Set warren:monitoring.")

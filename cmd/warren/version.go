@@ -36,7 +36,7 @@ type buildInfo struct {
 	// binary contains no build information.
 	Revision string `json:"revision"`
 	// Go is the version of Go that built the program.
-	Go string `json:"go"`
+	Go string `json:"goVersion"`
 }
 
 // readBuildInfo returns the build information that the Go toolchain embedded in the running binary. It

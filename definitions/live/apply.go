@@ -55,7 +55,7 @@ type Options struct {
 type Result struct {
 	definitions.ID
 	// Outcome is the action that was taken.
-	Outcome Outcome `json:"done"`
+	Outcome Outcome `json:"outcome"`
 	// Reason explains why the definition was skipped.
 	Reason string `json:"reason,omitempty"`
 	// Differences lists the properties that differed from the files.

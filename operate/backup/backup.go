@@ -62,8 +62,9 @@ type draft struct {
 // checkSeries returns an error if Warren cannot back up the RabbitMQ series that the cluster runs.
 func checkSeries(c *cluster.Cluster) error {
 	if series, err := topology.ParseSeries(c.Outputs().RabbitMQSeries); err != nil || !series.HasBackups() {
-		return fmt.Errorf("stack %s runs RabbitMQ %s, but backups of messages need 4.3 or later. `warren export` "+
-			"saves its definitions, and `warren migrate` moves its messages to a newer stack", c.Stack(),
+		return fmt.Errorf("stack %s runs RabbitMQ %s, but backups of messages need 4.3 or later. "+
+			"`warren export definitions` saves its definitions, and `warren migrate` moves its messages to a "+
+			"newer stack", c.Stack(),
 			c.Outputs().RabbitMQSeries)
 	}
 	return nil

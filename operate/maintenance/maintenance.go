@@ -44,8 +44,8 @@ type StopResult struct {
 	Nodes []string `json:"nodes"`
 	// Unavailable and Deleted are set only when a single node is stopped. Unavailable lists the node's durable
 	// classic queues, which come back with the node. Deleted lists its non-durable classic queues.
-	Unavailable []plan.QueueID `json:"unavailable,omitempty"`
-	Deleted     []plan.QueueID `json:"deleted,omitempty"`
+	Unavailable []plan.QueueID `json:"unavailableQueues,omitempty"`
+	Deleted     []plan.QueueID `json:"deletedQueues,omitempty"`
 	// SilencedUntil is the time at which the alert silence expires. It is zero if the alerts are not silenced.
 	SilencedUntil time.Time `json:"silencedUntil,omitzero"`
 }
@@ -333,7 +333,7 @@ type StartResult struct {
 	// Nodes contains the names of the started nodes.
 	Nodes []string `json:"nodes"`
 	// Leaders maps each node of the cluster to the number of quorum queues that it leads after the start.
-	Leaders map[string]int `json:"leaders"`
+	Leaders map[string]int `json:"leadersByNode"`
 }
 
 // Start starts nodes, waits until their replicas have caught up, balances the leaders of all quorum queues,

@@ -29,9 +29,9 @@ type Message struct {
 	// RoutingKeys contains the routing key, followed by the keys from the CC and BCC headers.
 	RoutingKeys []string `json:"routingKeys"`
 	// Size is the size of the body in bytes.
-	Size int `json:"size"`
+	Size int `json:"sizeBytes"`
 	// Arrived is the time at which the message entered its queue. It is zero if RabbitMQ did not record it.
-	Arrived time.Time `json:"arrived,omitzero"`
+	Arrived time.Time `json:"arrivedAt,omitzero"`
 	// TTL is the message's own time to live, or nil.
 	TTL *time.Duration `json:"-"`
 
@@ -41,7 +41,7 @@ type Message struct {
 	// Properties contains the properties that are set, under names such as "message_id" and "headers". A
 	// string that is not valid UTF-8 is encoded in base64 and prefixed with "base64:".
 	Properties map[string]any `json:"properties,omitempty"`
-	Body       []byte         `json:"body"`
+	Body       []byte         `json:"bodyBase64"`
 	// Death is nil if the message has no x-death header.
 	Death *Death `json:"death,omitempty"`
 

@@ -69,9 +69,9 @@ type Result struct {
 	// Discarded counts the expired messages that had no dead-letter destination.
 	Discarded int `json:"discarded,omitempty"`
 	// Removed counts the messages that were deleted on request.
-	Removed int `json:"removed,omitempty"`
+	Removed int `json:"deleted,omitempty"`
 	// Kept counts the messages that stay in the source, by reason.
-	Kept map[string]int `json:"kept,omitempty"`
+	Kept map[string]int `json:"keptByReason,omitempty"`
 }
 
 // removedFromSource returns the number of messages that are no longer in the source.

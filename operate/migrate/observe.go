@@ -53,7 +53,7 @@ type clusterView struct {
 type Client struct {
 	User     string `json:"user"`
 	VHost    string `json:"vhost"`
-	Host     string `json:"peer_host"`
+	Host     string `json:"peerHost"`
 	Protocol string `json:"protocol"`
 }
 
@@ -236,13 +236,20 @@ func (s *clusterView) readConsumers(ctx context.Context, state *live.State) erro
 
 // readClients lists the connections, except those of the links and of Warren's agents.
 func (s *clusterView) readClients(ctx context.Context, state *live.State) error {
-	clients, err := list(ctx, state, "connections?columns=user,vhost,peer_host,protocol", Client{})
+	type connection struct {
+		User, VHost string
+		Host        string `json:"peer_host"`
+		Protocol    string
+	}
+	connections, err := list(ctx, state, "connections?columns=user,vhost,peer_host,protocol", connection{})
 	if err != nil {
 		return err
 	}
-	s.clients = slices.DeleteFunc(clients, func(c Client) bool {
-		return c.User == definitions.MigrationName || c.User == topology.AgentUsername
-	})
+	for _, c := range connections {
+		if c.User != definitions.MigrationName && c.User != topology.AgentUsername {
+			s.clients = append(s.clients, Client(c))
+		}
+	}
 	return nil
 }
 

@@ -36,9 +36,9 @@ var statefulExchanges = map[string]string{
 type Plan struct {
 	definitions.Imported
 	// Declares counts the definitions that the stack does not have yet, by kind.
-	Declares map[definitions.Kind]int `json:"declares"`
+	Declares map[definitions.Kind]int `json:"newDefinitions"`
 	// Changes lists what cannot be preserved. Start refuses to run until the operator accepts these changes.
-	Changes []string `json:"changes,omitempty"`
+	Changes []string `json:"changesToAccept,omitempty"`
 	Status  Status   `json:"status"`
 
 	// maxMessageSize is the size in bytes of the largest message that the stack accepts.

@@ -335,10 +335,10 @@ func (m *Migration) reportNextSteps(status Status, reported map[definitions.ID]s
 	var lines []string
 	for _, q := range status.Queues {
 		id := queueID(q.VHost, q.Name)
-		automatic := strings.HasSuffix(q.ToDo, runStartHint) // Follow performs this step itself.
-		if q.ToDo != "" && q.ToDo != reported[id] && !automatic {
+		automatic := strings.HasSuffix(q.NextStep, runStartHint) // Follow performs this step itself.
+		if q.NextStep != "" && q.NextStep != reported[id] && !automatic {
 			lines = append(lines, q.String())
-			reported[id] = q.ToDo
+			reported[id] = q.NextStep
 		}
 	}
 	for _, line := range truncateLines(lines) {
@@ -349,7 +349,7 @@ func (m *Migration) reportNextSteps(status Status, reported map[definitions.ID]s
 func summarizeStatus(status Status) string {
 	active := 0
 	for _, q := range status.Queues {
-		if q.ToDo != "" {
+		if q.NextStep != "" {
 			active++
 		}
 	}

@@ -15,9 +15,9 @@ import (
 // clusters.
 const (
 	// LinkForward moves messages from the old cluster to the stack.
-	LinkForward = "shovel"
+	LinkForward = "forward"
 	// LinkBack moves messages back to the old cluster during an abort.
-	LinkBack = "shovel back"
+	LinkBack = "back"
 )
 
 // Status describes the progress of a migration. It is based on the management API's statistics, which are a
@@ -30,7 +30,7 @@ type Status struct {
 	// Clients lists the connections to the old cluster.
 	Clients []Client `json:"clients"`
 	// Missing lists the old cluster's definitions that the stack does not have.
-	Missing []definitions.ID `json:"missing"`
+	Missing []definitions.ID `json:"missingDefinitions"`
 	// Unrouted has a line for each catch-all queue that contains messages. A catch-all queue receives the
 	// messages whose destination queue was missing.
 	Unrouted []string `json:"unrouted"`
@@ -39,7 +39,7 @@ type Status struct {
 	// Messages is the total number of messages that the queues in Queues still contain in the old cluster.
 	// Rate is the decrease of that number per second.
 	Messages int     `json:"messages"`
-	Rate     float64 `json:"rate"`
+	Rate     float64 `json:"drainedPerSecond"`
 }
 
 // QueueStatus describes the progress of one queue.
@@ -51,16 +51,16 @@ type QueueStatus struct {
 	New QueueUsage `json:"new"`
 	// Link is [LinkForward] or [LinkBack], or empty if the queue is not linked.
 	Link string `json:"link,omitempty"`
-	// ToDo describes the next step. It is empty if the old queue is empty and unused.
-	ToDo string `json:"toDo,omitempty"`
+	// NextStep describes the next step. It is empty if the old queue is empty and unused.
+	NextStep string `json:"nextStep,omitempty"`
 }
 
 // String describes the queue and what has to happen next.
 func (q QueueStatus) String() string {
 	if q.Old.Messages > 0 {
-		return describeContents(queue{VHost: q.VHost, Name: q.Name, Messages: q.Old.Messages}) + ": " + q.ToDo
+		return describeContents(queue{VHost: q.VHost, Name: q.Name, Messages: q.Old.Messages}) + ": " + q.NextStep
 	}
-	return queueID(q.VHost, q.Name).String() + ": " + q.ToDo
+	return queueID(q.VHost, q.Name).String() + ": " + q.NextStep
 }
 
 // QueueUsage describes how a queue is used in one cluster.
@@ -70,7 +70,7 @@ type QueueUsage struct {
 	// Consumers counts the consumers of applications, but not those of links.
 	Consumers int `json:"consumers"`
 	// Incoming is the number of messages that arrive per second, from producers and over the link.
-	Incoming float64 `json:"incoming"`
+	Incoming float64 `json:"incomingPerSecond"`
 }
 
 // Immovable is a queue or an exchange whose messages stay in the old cluster.
@@ -138,7 +138,7 @@ func queueStatus(snap snapshot, from queue, options Options) QueueStatus {
 	usage := func(q queue) QueueUsage { return QueueUsage{q.Messages, q.consumers, q.Stats.Publishes.Rate} }
 	status := QueueStatus{
 		VHost: from.VHost, Name: from.Name, Old: usage(from), New: usage(snap.stack.queues[from.id()]),
-		ToDo: nextStep(snap, from, options),
+		NextStep: nextStep(snap, from, options),
 	}
 	if l, linked := snap.links[from.id()]; linked {
 		status.Link = LinkForward
@@ -214,7 +214,7 @@ func describeUnrouted(vhost, messageCountText string) string {
 func (s Status) Pending() []string {
 	var lines []string
 	for _, q := range s.Queues {
-		if q.ToDo != "" {
+		if q.NextStep != "" {
 			lines = append(lines, q.String())
 		}
 	}

@@ -51,7 +51,7 @@ type Result struct {
 	// Changes lists the definitions that were created and removed, in chronological order.
 	Changes []live.Result `json:"changes"`
 	// Messages counts the messages that were moved.
-	Messages int `json:"messages"`
+	Messages int `json:"moved"`
 	// NextSteps lists what the operator must do after a successful move.
 	NextSteps []string `json:"nextSteps,omitempty"`
 }

@@ -118,7 +118,7 @@ func (c *Client) checkRulesLoaded(ctx context.Context, s server) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("the alert rules of this stack are not loaded: run `warren monitoring export --stack "+
+	return fmt.Errorf("the alert rules of this stack are not loaded: run `warren export monitoring --stack "+
 		"%s`, and add the files to the Prometheus configuration", c.stack)
 }
 

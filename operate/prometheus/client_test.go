@@ -153,7 +153,7 @@ func externalClient(t *testing.T, groups string) *Client {
 func TestAlertsFailIfRulesAreNotLoaded(t *testing.T) {
 	for _, groups := range []string{`[]`, `[{"name":"warren-staging"},{"name":"hosts"}]`} {
 		_, err := externalClient(t, groups).Alerts(t.Context())
-		assert.ErrorContains(t, err, "run `warren monitoring export --stack dev`")
+		assert.ErrorContains(t, err, "run `warren export monitoring --stack dev`")
 	}
 }
 

@@ -55,7 +55,7 @@ func (u *user) checkBackups() {
 	// file.
 	require.NoError(u.t, os.Rename(keyFile, movedKeyFile))
 	// The stored public key, which starts with "age1", must not appear in the exported definitions.
-	assert.NotContains(u.t, u.run("warren", "export"), "age1")
+	assert.NotContains(u.t, u.run("warren", "export", "definitions"), "age1")
 	before := backupState()
 	otherKeyFile := filepath.Join(archiveDir, "other")
 	writeKey(u.t, otherKeyFile)

@@ -570,7 +570,7 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 			"mail")...))
 		assert.Equal(s.t, 10_000, s.readyCount("mail"))
 		assert.Zero(s.t, s.readyCount("orders"))
-		assert.Contains(s.t, s.run("warren", "export"), "mail.#")
+		assert.Contains(s.t, s.run("warren", "export", "definitions"), "mail.#")
 		keys := map[string]int{}
 		// Count the messages by routing key and user ID, which are concatenated. The restore must preserve both.
 		result := s.drainAndCheck(l, func(d amqp.Delivery) { keys[d.RoutingKey+d.UserId]++ }, "mail", "stream")
@@ -604,16 +604,16 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 	s.step("listing thirty times drops no messages", func() {
 		deadLetterAll(newLedger(s.t), "poison", "poisoned", 30,
 			func(d amqp.Delivery) error { return d.Reject(true) })
-		s.t.Log(s.run("warren", "dead-letters", "show", "--queue", "poisoned", "--count", "1"))
+		s.t.Log(s.run("warren", "dead-letters", "list", "--messages", "--queue", "poisoned", "--count", "1"))
 		for range 30 {
 			assert.Regexp(s.t, `poisoned +poison +delivery_limit +30 `,
 				s.run("warren", "dead-letters", "list", "--queue", "poisoned"))
 		}
-		assert.NotContains(s.t, s.run("warren", "export"), "warren-delivery-limit")
+		assert.NotContains(s.t, s.run("warren", "export", "definitions"), "warren-delivery-limit")
 		output, _ := s.try("warren", "doctor") // The exit status depends on other findings.
 		assert.Contains(s.t, output,
 			"poisoned contains 30 dead-lettered messages. Run `warren dead-letters list`")
-		drop := []string{"warren", "dead-letters", "drop", "--queue", "poisoned", "--count", "7", "--save",
+		drop := []string{"warren", "dead-letters", "delete", "--queue", "poisoned", "--count", "7", "--save",
 			"dropped"}
 		s.mustFail("confirm with --yes", drop...)
 		s.run(append(drop, "--yes")...)

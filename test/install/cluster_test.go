@@ -79,7 +79,7 @@ func TestProjectCreatedByInit(t *testing.T) {
 	require.Error(t, err)
 	assert.Regexp(t, `imported.yaml:\d+: policy p in vhost / is rejected by RabbitMQ`, output)
 	assert.Regexp(t, `imported.yaml:\d+: queue odd in vhost / is rejected by RabbitMQ.*x-expires`, output)
-	assert.NotContains(t, u.run("warren", "export"), "fine")
+	assert.NotContains(t, u.run("warren", "export", "definitions"), "fine")
 	assert.Contains(t, u.run("warren", "output", "users"), "old:plain@")
 	u.edit(file, "[app.yaml, imported.yaml]", "app.yaml")
 	u.run("warren", "pulumi", "config", "rm", "--path", "warren:userPasswords.old")
@@ -92,7 +92,7 @@ func TestProjectCreatedByInit(t *testing.T) {
 	u.mustFail("contains 1 message", "warren", "up", "--prune")
 	u.run("warren", "consume", "--queue", "mail", "--count", "1")
 	u.eventually("warren", "up", "--prune")
-	assert.NotContains(t, u.run("warren", "export"), "mail")
+	assert.NotContains(t, u.run("warren", "export", "definitions"), "mail")
 
 	t.Log("a misspelt key, no Docker and a wrong passphrase change nothing")
 	before := u.files()

@@ -103,7 +103,7 @@ func TestAStackGrowsFromOneMachineToThreeHosts(t *testing.T) {
 		s.edit(s.stackFile(), s.setting("warren:protect"), "warren:protect: true")
 		s.runFromHostsPage("warren restore move.warren --key backup.key")
 		s.runFromHostsPage("warren output users")
-		s.runFromHostsPage("warren ca")
+		s.runFromHostsPage("warren output caCertificate")
 
 		before := s.c.Outputs()
 		s.connect()

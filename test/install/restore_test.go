@@ -190,7 +190,7 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 		} {
 			assert.Equal(s.t, count, s.readyCount(queue), queue)
 		}
-		exported := s.run("warren", "export")
+		exported := s.run("warren", "export", "definitions")
 		assert.NotContains(s.t, exported, "warren-restore")
 		// Look for the routing key "lease", after removing that word from the queue names.
 		assert.Regexp(s.t, `\blease\b[^-]`, strings.ReplaceAll(exported, "-lease", ""), "the binding must be restored")

@@ -601,7 +601,7 @@ func testManyQueues(p clusterPair) {
 	assert.Less(p.t, peakMiB, int64(200))
 	p.await("the messages", func(s migrate.Status) bool {
 		return countQueues(s,
-			func(q migrate.QueueStatus) bool { return q.New.Messages > 0 && q.ToDo == "" }) == queues
+			func(q migrate.QueueStatus) bool { return q.New.Messages > 0 && q.NextStep == "" }) == queues
 	})
 	p.migrate("finish")
 }

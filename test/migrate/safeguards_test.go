@@ -66,13 +66,13 @@ func (p clusterPair) awaitMessages(c *cluster.Cluster, queue rabbitmq.QueueName,
 
 // awaitUnlinked waits until the migration's status shows that none of the queues in wantByQueue has a link.
 // A link is the shovel that moves a queue's messages to the stack. wantByQueue maps a queue name to text
-// that must appear in the advice for that queue (the ToDo field).
+// that must appear in the advice for that queue (the NextStep field).
 func (p clusterPair) awaitUnlinked(wantByQueue map[string]string) {
 	p.t.Helper()
 	p.await(fmt.Sprint(wantByQueue), func(s migrate.Status) bool {
 		return countQueues(s, func(q migrate.QueueStatus) bool {
 			text, expected := wantByQueue[q.Name]
-			return expected && q.Link == "" && strings.Contains(q.ToDo, text)
+			return expected && q.Link == "" && strings.Contains(q.NextStep, text)
 		}) == len(wantByQueue)
 	})
 }

@@ -21,6 +21,7 @@ import (
 	"warren/lab/hosts"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
+	"warren/operate/maintenance"
 	"warren/operate/prometheus"
 	"warren/test/livestack"
 	"warren/test/livetest"
@@ -205,7 +206,7 @@ func TestMaintenanceOfEveryHost(t *testing.T) {
 	s.webhook.clearNotifications()
 
 	requireRefused(t, s.stack, `"on-rabbit1"`, "stop", "rabbit1") // Without --yes, the classic queue blocks the stop.
-	var startReport struct{ Leaders map[string]int }
+	var startReport maintenance.StartResult
 	underTraffic(t, c, "maintenance", func() {
 		for i, host := range s.lab.Hosts {
 			node := c.Nodes()[i]

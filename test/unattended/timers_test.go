@@ -84,7 +84,7 @@ func TestTimersAndAlerts(t *testing.T) {
 
 	units := t.TempDir()
 	backups := t.TempDir()
-	runWarren(t, s, "timers", "--dir", units, "--backups", backups, "--keep", "1",
+	runWarren(t, s, "timers", "--dir", units, "--backup-dir", backups, "--keep", "1",
 		"--key", filepath.Join(t.TempDir(), "100% $ecret key"))
 	files, err := filepath.Glob(filepath.Join(units, "*"))
 	require.NoError(t, err)

@@ -1,6 +1,6 @@
 // Package monitoring defines how a stack is monitored: the targets that Prometheus scrapes, the alerts with
 // their explanations, and the dashboards. It performs no I/O. The Pulumi program installs the rendered
-// files in the stack's own Prometheus, and `warren monitoring export` writes them for an external
+// files in the stack's own Prometheus, and `warren export monitoring` writes them for an external
 // Prometheus.
 package monitoring
 

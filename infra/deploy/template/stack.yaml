@@ -20,5 +20,5 @@ config:
   # The address that the load balancer listens on. It uses ports 5672 and 15672, or 5671 and 15671 with TLS.
   warren:bindAddress: 127.0.0.1 # Use 0.0.0.0 to accept connections from other machines.
 {{end}}
-  warren:tls: {{quote .TLS}} # off, optional or required. `warren ca` prints the CA certificate for clients.
+  warren:tls: {{quote .TLS}} # off, optional or required. Clients trust `warren output caCertificate`.
   warren:monitoring: {{.Monitoring}} # Runs Prometheus and Alertmanager.

@@ -71,6 +71,15 @@ type Imported struct {
 	Plugins []string `json:"missingPlugins"`
 }
 
+// ItemsToValidate returns the items of app that were imported, except for those that need a plugin that the
+// target does not have yet.
+func (i Imported) ItemsToValidate(app *Application, target Target) []Item {
+	return slices.DeleteFunc(slices.Clone(app.Items), func(item Item) bool {
+		_, isNew := i.Find(item.ID)
+		return !isNew || item.MissingPlugin(target) != ""
+	})
+}
+
 // Import adapts old, the definitions of another cluster, to the target cluster. existing contains the
 // definitions that the target already has. The result does not repeat those, but may refer to them. Every
 // other change or omission is explained in a note.

@@ -28,22 +28,6 @@ func readApplication(state *live.State, files []string) (*definitions.Applicatio
 	return definitions.Parse(target, sources...)
 }
 
-// missingQueue returns the definition of a queue that is in the definitions files but not in the cluster.
-// It returns nil if the queue already exists, or if the files do not define it.
-func missingQueue(state *live.State, id definitions.ID, files []string) (*definitions.Item, error) {
-	if _, exists := state.Actual.Find(id); exists {
-		return nil, nil
-	}
-	app, err := readApplication(state, files)
-	if err != nil {
-		return nil, fmt.Errorf("looking up the definition of %s: %w", id, err)
-	}
-	if queue, defined := app.Find(id); defined {
-		return &queue, nil
-	}
-	return nil, nil
-}
-
 // readFile reads a file, or standard input for "-".
 func readFile(name string) ([]byte, error) {
 	if name == "-" {

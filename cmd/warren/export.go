@@ -82,20 +82,28 @@ To have Warren deploy the monitoring instead, use the warren:monitoring setting.
 			if err != nil {
 				return err
 			}
-			if err := os.MkdirAll(dir, 0o755); err != nil {
-				return err
-			}
-			files := monitoring.ExportFiles(outputs)
-			for _, name := range slices.Sorted(maps.Keys(files)) {
-				path := filepath.Join(dir, name)
-				if err := atomicfile.Write(path, []byte(files[name]), 0o644); err != nil {
-					return err
-				}
+			paths, err := writeFiles(dir, monitoring.ExportFiles(outputs))
+			for _, path := range paths {
 				fmt.Fprintln(cmd.OutOrStdout(), path)
 			}
-			return nil
+			return err
 		},
 	}
 	cmd.Flags().StringVar(&dir, "dir", "monitoring", "`DIRECTORY` to write the files to")
 	return cmd
+}
+
+// writeFiles writes world-readable files to dir, which it creates if necessary, and returns their paths.
+func writeFiles(dir string, contentByName map[string]string) (paths []string, err error) {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(contentByName)) {
+		path := filepath.Join(dir, name)
+		if err := atomicfile.Write(path, []byte(contentByName[name]), 0o644); err != nil {
+			return paths, err
+		}
+		paths = append(paths, path)
+	}
+	return paths, nil
 }

@@ -137,12 +137,7 @@ func (o *options) importDefinitions(
 	if err != nil {
 		return fmt.Errorf(needsCorrections, flags.outputFile, err)
 	}
-	// Only check the items that were just imported, and skip those that need a plugin that the stack does not
-	// have yet.
-	items := slices.DeleteFunc(slices.Clone(written.Items), func(item definitions.Item) bool {
-		_, isNew := imported.Find(item.ID)
-		return !isNew || item.MissingPlugin(target) != ""
-	})
+	items := imported.ItemsToValidate(written, target)
 	for _, warning := range written.Warnings(target.Series, items) {
 		cmd.PrintErrln("warning:", warning)
 	}

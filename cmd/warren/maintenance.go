@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -85,13 +84,7 @@ func stopNodes(
 ) (maintenance.StopResult, error) {
 	m := maintenance.Maintenance{Cluster: c, Progress: progress.To(cmd.ErrOrStderr())}
 	if len(args) == 0 {
-		err := stopOptions.Confirm(fmt.Sprintf("All queues of stack %s will be unavailable. Classic queues lose "+
-			"their transient messages\nand any messages over a length limit. Queues that are not durable are "+
-			"deleted.", c.Stack()))
-		if err != nil {
-			return maintenance.StopResult{}, err
-		}
-		return m.StopAll(cmd.Context(), stopOptions.Silence)
+		return m.StopAll(cmd.Context(), stopOptions)
 	}
 	node, err := c.Node(args[0])
 	if err != nil {
@@ -153,9 +146,6 @@ func (o *options) endMaintenance(cmd *cobra.Command) error {
 		return err
 	}
 	defer c.Close()
-	serving := slices.DeleteFunc(slices.Clone(c.Nodes()), func(node topology.NodeOutput) bool {
-		return !c.Serves(cmd.Context(), node)
-	})
-	return maintenance.Maintenance{Cluster: c,
-		Progress: progress.To(cmd.ErrOrStderr())}.EndSilences(cmd.Context(), serving)
+	m := maintenance.Maintenance{Cluster: c, Progress: progress.To(cmd.ErrOrStderr())}
+	return m.EndSilences(cmd.Context())
 }

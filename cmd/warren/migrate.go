@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/url"
 	"os"
 	"slices"
@@ -27,7 +26,6 @@ import (
 	"warren/internal/terminal"
 	"warren/operate/cluster"
 	"warren/operate/migrate"
-	"warren/topology"
 )
 
 // oldPasswordVariable is the environment variable for the password of the old cluster's administrator.
@@ -113,9 +111,8 @@ func readOldPassword(cmd *cobra.Command, from *url.URL) (string, error) {
 
 // migrateCommand holds the flags of `warren migrate` and its subcommands.
 type migrateCommand struct {
-	// globalOptions contains the global flags.
-	globalOptions *options
-	old           oldClusterFlags
+	*options
+	old oldClusterFlags
 	// amqpURLs contains the URLs at which the stack's nodes can reach the old cluster (--amqp).
 	amqpURLs []string
 	// follow keeps `warren migrate start` running until nothing is left to move.
@@ -125,7 +122,7 @@ type migrateCommand struct {
 }
 
 func newMigrate(opts *options) *cobra.Command {
-	c := &migrateCommand{globalOptions: opts}
+	c := &migrateCommand{options: opts}
 	command := &cobra.Command{
 		Use:   "migrate (plan | start | status | finish | abort) --from URL",
 		Short: "Migrate another cluster into this stack while it is in use (experimental)",
@@ -251,7 +248,7 @@ definitions that "warren migrate start" declared.`,
 func (c *migrateCommand) withMigration(
 	run func(*cobra.Command, *migrate.Migration) error,
 ) func(*cobra.Command, []string) error {
-	return c.globalOptions.withCluster(func(cmd *cobra.Command, stack *cluster.Cluster, _ []string) error {
+	return c.withCluster(func(cmd *cobra.Command, stack *cluster.Cluster, _ []string) error {
 		m, err := c.connect(cmd, stack)
 		if err != nil {
 			return err
@@ -263,7 +260,11 @@ func (c *migrateCommand) withMigration(
 // connect reads the definitions of both clusters, and returns the migration between them. With `finish
 // --force`, it continues even if the old cluster cannot be read.
 func (c *migrateCommand) connect(cmd *cobra.Command, stack *cluster.Cluster) (*migrate.Migration, error) {
-	amqp, err := c.amqpAddresses()
+	amqp, err := parseURLs("amqp", c.amqpURLs, "amqp", "amqps")
+	if err != nil {
+		return nil, err
+	}
+	management, err := parseURLs("from", c.old.managementURLs, "http", "https")
 	if err != nil {
 		return nil, err
 	}
@@ -281,8 +282,9 @@ func (c *migrateCommand) connect(cmd *cobra.Command, stack *cluster.Cluster) (*m
 		return nil, err
 	}
 	return &migrate.Migration{
-		Old: old, New: state, Stack: stack, AMQP: amqp, CA: ca, Trial: newTrial(cmd, stack),
-		Progress: withTimestamps(progress.To(cmd.ErrOrStderr())), Options: c.migrationOptions,
+		Old: old, New: state, Stack: stack, AMQP: migrate.AMQPAddresses(amqp, management), CA: ca,
+		Options: c.migrationOptions, Trial: newTrial(cmd, stack),
+		Progress: withTimestamps(progress.To(cmd.ErrOrStderr())),
 	}, nil
 }
 
@@ -298,40 +300,25 @@ func withTimestamps(report progress.Func) progress.Func {
 	}
 }
 
-// amqpAddresses returns the old cluster's AMQP URLs, each with an explicit port. They come from --amqp, or
-// are derived from the hosts in --from.
-func (c *migrateCommand) amqpAddresses() ([]*url.URL, error) {
-	urls, err := parseURLs("amqp", c.amqpURLs, "amqp", "amqps")
-	if err != nil {
-		return nil, err
+// printPlan prints a plan, even one that came with an error, unless it could not be computed at all. In the
+// text format, printDetails adds to the summary.
+func (c *migrateCommand) printPlan(w io.Writer, plan migrate.Plan, printDetails func() error) error {
+	if plan.Application == nil {
+		return nil
 	}
-	if len(urls) == 0 {
-		from, err := parseURLs("from", c.old.managementURLs, "http", "https")
-		if err != nil {
-			return nil, err
-		}
-		for _, u := range from {
-			scheme := strings.Replace(u.Scheme, "http", "amqp", 1)
-			urls = append(urls, &url.URL{Scheme: scheme, Host: net.JoinHostPort(u.Hostname(), "")})
-		}
-	}
-	defaultPorts := map[string]int{"amqp": topology.AMQPPort, "amqps": topology.AMQPTLSPort}
-	for _, u := range urls {
-		u.Host = net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), strconv.Itoa(defaultPorts[u.Scheme])))
-	}
-	return urls, nil
+	return c.print(w, plan, func() error {
+		printNotes(w, plan.Notes)
+		fmt.Fprintf(w, "The old cluster has %s with %s to move, and %s.\nNew to the stack: %s.\n",
+			english.Plural(len(plan.Status.Queues), "queue"), english.Plural(plan.Status.Messages, "message"),
+			english.Plural(len(plan.Status.Clients), "client"), formatKindCounts(plan.Declares))
+		return printDetails()
+	})
 }
 
 func (c *migrateCommand) plan(cmd *cobra.Command, m *migrate.Migration) error {
 	plan, err := m.Plan(cmd.Context())
-	// Application contains the plan's definitions. If it is nil, no plan could be computed. Otherwise the plan
-	// is printed, even after an error.
-	if plan.Application == nil {
-		return err
-	}
 	out := cmd.OutOrStdout()
-	printErr := c.globalOptions.print(out, plan, func() error {
-		printMigrationPlan(out, plan)
+	printErr := c.printPlan(out, plan, func() error {
 		printLines(out, "\nThe following cannot be preserved, so start requires --accept-changes:", plan.Changes)
 		return nil
 	})
@@ -340,15 +327,9 @@ func (c *migrateCommand) plan(cmd *cobra.Command, m *migrate.Migration) error {
 
 func (c *migrateCommand) start(cmd *cobra.Command, m *migrate.Migration) error {
 	plan, err := m.Start(cmd.Context())
-	// Application contains the plan's definitions. If it is nil, no plan could be computed. Otherwise the plan
-	// is printed, even after an error.
-	if plan.Application == nil {
-		return err
-	}
 	out := cmd.OutOrStdout()
 	started := err == nil
-	printErr := c.globalOptions.print(out, plan, func() error {
-		printMigrationPlan(out, plan)
+	printErr := c.printPlan(out, plan, func() error {
 		if !started {
 			return nil
 		}
@@ -371,8 +352,7 @@ func (c *migrateCommand) status(cmd *cobra.Command, m *migrate.Migration) error 
 		return err
 	}
 	out := cmd.OutOrStdout()
-	if err := c.globalOptions.print(out, status,
-		func() error { return printMigrationStatus(out, status) }); err != nil {
+	if err := c.print(out, status, func() error { return printMigrationStatus(out, status) }); err != nil {
 		return err
 	}
 	return status.AlarmError()
@@ -404,13 +384,6 @@ func printLines(w io.Writer, heading string, lines []string) {
 	if len(lines) > 0 {
 		fmt.Fprintf(w, "%s\n  %s\n", heading, strings.Join(lines, "\n  "))
 	}
-}
-
-func printMigrationPlan(w io.Writer, plan migrate.Plan) {
-	printNotes(w, plan.Notes)
-	fmt.Fprintf(w, "The old cluster has %s with %s to move, and %s.\nNew to the stack: %s.\n",
-		english.Plural(len(plan.Status.Queues), "queue"), english.Plural(plan.Status.Messages, "message"),
-		english.Plural(len(plan.Status.Clients), "client"), formatKindCounts(plan.Declares))
 }
 
 // maxMigrationRows is the number of queues and clients that the status shows without --json.

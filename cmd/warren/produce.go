@@ -40,9 +40,7 @@ type produceFlags struct {
 	// window is the maximum number of unconfirmed messages.
 	window int
 	// timeout is how long a message is retried before it is reported as unconfirmed.
-	timeout time.Duration
-	// timeoutSet is true if --timeout was passed. Otherwise the client extends the timeout on a slow broker.
-	timeoutSet bool
+	timeout    time.Duration
 	exchange   string
 	routingKey string
 	queue      string
@@ -82,8 +80,7 @@ The exit status is 1 if any message was not confirmed.`,
 				// queue stays empty, and the defaults of --exchange and --routing-key apply.
 				p.queue = cmp.Or(p.queue, sampleQueueName())
 			}
-			p.timeoutSet = cmd.Flags().Changed("timeout")
-			return p.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr())
+			return p.run(cmd)
 		},
 	}
 	flags := cmd.Flags()
@@ -107,7 +104,9 @@ The exit status is 1 if any message was not confirmed.`,
 	return cmd
 }
 
-func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
+func (p *produceFlags) run(cmd *cobra.Command) error {
+	ctx := cmd.Context()
+	out := cmd.OutOrStdout()
 	size, err := p.validate()
 	if err != nil {
 		return err
@@ -129,8 +128,7 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 			return err
 		}
 		defer c.Close()
-		const vhost = "/" // The administrator's URLs use the default virtual host.
-		locate = c.Locate(vhost, queue)
+		locate = c.Locate(topology.DefaultVirtualHost, queue) // The administrator's URLs use this virtual host.
 	}
 
 	collector := metrics.NewCollector()
@@ -145,10 +143,10 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 
 	producerOptions := []clients.ProducerOption{
 		clients.WithWindow(p.window), clients.WithPublishHook(collector.TimeConfirms),
-		clients.WithConnectionName("warren produce"), clients.WithLogger(connectionLogger(errOut)),
+		clients.WithConnectionName("warren produce"), clients.WithLogger(connectionLogger(cmd.ErrOrStderr())),
 		clients.WithAffinity(locate), clients.WithTLSConfig(tlsSettings),
 	}
-	if p.timeoutSet {
+	if cmd.Flags().Changed("timeout") { // Otherwise the client extends the timeout on a slow broker.
 		producerOptions = append(producerOptions, clients.WithPublishTimeout(p.timeout))
 	}
 	producer, err := clients.NewProducer(urls, producerOptions...)
@@ -170,16 +168,7 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 
 	// The summary is printed even after a failure, because it shows what happened to each message.
 	printErr := p.print(out, summary, func() error { return printProducerSummary(out, summary) })
-	if publishErr != nil {
-		return publishErr
-	}
-	if closeErr != nil {
-		return closeErr
-	}
-	if err := summary.Err(); err != nil {
-		return err
-	}
-	return printErr
+	return cmp.Or(publishErr, closeErr, summary.Err(), printErr)
 }
 
 // serveInBackground serves HTTP on address until stop is called. It does nothing if address is empty.

@@ -1,22 +1,14 @@
 package main
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
-	"os/user"
-	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"warren/internal/atomicfile"
-	"warren/internal/project"
 	"warren/internal/terminal"
 	"warren/operate/cluster"
 	"warren/operate/timers"
@@ -25,14 +17,11 @@ import (
 
 // timerFlags contains the flags of `warren timers`.
 type timerFlags struct {
-	// unitDirectory is where the systemd units are written, and backupDirectory is where the scheduled backups
-	// go. keyFileOrDefault is the path of the backup key.
-	unitDirectory, backupDirectory, keyFile string
-	// keep is the number of backup archives to keep.
-	keep int
-	// noCheck omits the weekly backup check. If remove is true, the command writes no units, and instead turns
-	// off the alert that fires when a scheduled task is overdue.
-	noCheck, remove bool
+	backups timers.BackupOptions
+	// unitDirectory is where the systemd units are written.
+	unitDirectory string
+	// remove turns off the alert about overdue tasks, instead of writing units.
+	remove bool
 }
 
 func newTimers(opts *options) *cobra.Command {
@@ -57,7 +46,7 @@ if you do not install the units.`,
 		Args: cobra.NoArgs,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			if opts.outputsFile != "" || opts.cluster != "" {
-				return errors.New("timers only work in a project that `warren up` deploys")
+				return timers.ErrUnsupportedProject
 			}
 			if flags.remove {
 				return opts.removeTimers(cmd, c)
@@ -66,143 +55,45 @@ if you do not install the units.`,
 		}),
 	}
 	cmd.Flags().StringVar(&flags.unitDirectory, "dir", "systemd", "`DIRECTORY` to write the units to")
-	cmd.Flags().StringVar(&flags.backupDirectory, "backup-dir", "",
+	cmd.Flags().StringVar(&flags.backups.Directory, "backup-dir", "",
 		"schedule backups to this `DIRECTORY`, which must exist")
-	cmd.Flags().IntVar(&flags.keep, "keep", 7, "`NUMBER` of backup archives to keep")
-	cmd.Flags().StringVar(&flags.keyFile, "key", "", "`FILE` with the backup key (default ~/.warren/backup.key)")
-	cmd.Flags().BoolVar(&flags.noCheck, "no-check", false,
+	cmd.Flags().IntVar(&flags.backups.Keep, "keep", 7, "`NUMBER` of backup archives to keep")
+	cmd.Flags().StringVar(&flags.backups.KeyFile, "key", "",
+		"`FILE` with the backup key (default ~/.warren/backup.key)")
+	cmd.Flags().BoolVar(&flags.backups.NoCheck, "no-check", false,
 		"do not schedule the weekly backup check, which needs the backup key and a Docker engine on this machine")
 	cmd.Flags().BoolVar(&flags.remove, "remove", false,
 		"stop alerting about the tasks, and print how to disable the timers")
 	return cmd
 }
 
-// selectTimers returns the backup timers that the flags request, and the renewal timer if the stack uses
-// TLS.
-func (f timerFlags) selectTimers(outputs topology.Outputs) ([]timers.Timer, error) {
-	var selected []timers.Timer
-	if f.backupDirectory != "" {
-		series, err := topology.ParseSeries(outputs.RabbitMQSeries)
-		if err != nil || !series.HasBackups() {
-			return nil, fmt.Errorf("--backup-dir requires RabbitMQ 4.3, but the stack runs %s", outputs.RabbitMQSeries)
-		}
-		if err := checkPositive("keep", f.keep); err != nil {
-			return nil, err
-		}
-		directory, err := filepath.Abs(f.backupDirectory)
-		if err != nil {
-			return nil, err
-		}
-		if _, err := os.ReadDir(directory); err != nil {
-			return nil, fmt.Errorf("--backup-dir: %w", err)
-		}
-		key := f.keyFile
-		if key != "" {
-			key, err = filepath.Abs(key)
-			if err != nil {
-				return nil, err
-			}
-		}
-		selected = append(selected, timers.Backup(directory, f.keep, key))
-		if !f.noCheck {
-			selected = append(selected, timers.BackupCheck(directory, key))
-		}
-	}
-	if outputs.HasTLS() {
-		selected = append(selected, timers.Renewal())
-	}
-	if len(selected) == 0 {
-		return nil, errors.New("the stack has no certificates to renew: pass --backup-dir to schedule backups")
-	}
-	return selected, nil
-}
-
-// inheritedVariables are the environment variables that are copied into the units. They locate warren's
-// tools, Docker engine and state, and normally contain no secrets.
-var inheritedVariables = []string{
-	"PATH", "HOME", "DOCKER_HOST", "DOCKER_CONFIG", "DOCKER_CERT_PATH", "DOCKER_TLS_VERIFY", "PULUMI_HOME",
-	"PULUMI_BACKEND_URL", "PULUMI_CONFIG_PASSPHRASE_FILE", "AWS_PROFILE", "AWS_REGION",
-}
-
-// timerEnvironment captures the user, project and environment of this process, for use in the units. It
-// also returns the names of the variables that the services need, but that contain secrets and so must not
-// be written to a unit.
-func timerEnvironment(
-	ctx context.Context, stack string,
-) (e timers.Environment, secretNames []string, err error) {
-	e = timers.Environment{Stack: stack, Variables: map[string]string{}}
-	e.Project, err = project.Find(".")
-	if err != nil {
-		return e, nil, err
-	}
-	// The names of the units depend on this path, so it must be the same however the project was reached.
-	e.Project, err = filepath.EvalSymlinks(e.Project)
-	if err != nil {
-		return e, nil, err
-	}
-	if project.Read(e.Project).HasCustomProgram() {
-		return e, nil, errors.New("timers only work in a project that `warren up` deploys")
-	}
-	e.Program, err = os.Executable()
-	if err != nil {
-		return e, nil, err
-	}
-	account, err := user.Current()
-	if err != nil {
-		return e, nil, err
-	}
-	e.User = account.Username
-
-	for _, name := range inheritedVariables {
-		value := os.Getenv(name)
-		if name == project.BackendVariable && project.Read(e.Project).Backend.URL == "" {
-			// The services must keep this backend if the user logs in to another one.
-			value = project.Backend(ctx, e.Project)
-		}
-		if project.WithoutCredentials(value) != value {
-			secretNames = append(secretNames, name)
-		} else if value != "" {
-			e.Variables[name] = value
-		}
-	}
-	for _, name := range []string{"PULUMI_CONFIG_PASSPHRASE", "PULUMI_ACCESS_TOKEN", "AWS_SECRET_ACCESS_KEY"} {
-		if os.Getenv(name) != "" {
-			secretNames = append(secretNames, name)
-		}
-	}
-	return e, secretNames, nil
-}
-
 func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags timerFlags) error {
-	selected, err := flags.selectTimers(c.Outputs())
+	if err := checkPositive("keep", flags.backups.Keep); err != nil {
+		return err
+	}
+	selected, err := timers.Select(c.Outputs(), flags.backups)
 	if err != nil {
 		return err
 	}
-	environment, secretNames, err := timerEnvironment(cmd.Context(), o.stack)
+	environment, secretNames, err := timers.CurrentEnvironment(cmd.Context(), o.stack)
 	if err != nil {
 		return err
 	}
 
-	if err := os.MkdirAll(flags.unitDirectory, 0o755); err != nil {
-		return err
-	}
 	var files []string
 	for _, timer := range selected {
-		units := timer.Units(environment)
-		for _, name := range slices.Sorted(maps.Keys(units)) {
-			file := filepath.Join(flags.unitDirectory, name)
-			if err := atomicfile.Write(file, []byte(units[name]), 0o644); err != nil {
-				return err
-			}
-			files = append(files, file)
+		written, err := writeFiles(flags.unitDirectory, timer.Units(environment))
+		if err != nil {
+			return err
 		}
+		files = append(files, written...)
 		// From now on, an alert fires unless the task succeeds within timer.AlertAfter.
 		if err := c.ExpectTask(cmd.Context(), timer.Task, time.Now().Add(timer.AlertAfter)); err != nil {
 			return err
 		}
 	}
 
-	if flags.backupDirectory == "" {
+	if flags.backups.Directory == "" {
 		cmd.PrintErrln("No backups are scheduled. To schedule them, pass --backup-dir.")
 	}
 	if c.Outputs().Monitoring == nil {
@@ -238,7 +129,7 @@ func printInstallation(out io.Writer, e timers.Environment, selected []timers.Ti
 // removeTimers turns off the alerts about overdue tasks, and prints the commands that disable the timers.
 // It does not remove any units itself.
 func (o *options) removeTimers(cmd *cobra.Command, c *cluster.Cluster) error {
-	environment, _, err := timerEnvironment(cmd.Context(), o.stack)
+	environment, _, err := timers.CurrentEnvironment(cmd.Context(), o.stack)
 	if err != nil {
 		return err
 	}

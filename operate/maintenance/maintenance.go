@@ -50,11 +50,11 @@ type StopResult struct {
 	SilencedUntil time.Time `json:"silencedUntil,omitzero"`
 }
 
-// StopOptions configures how a node is stopped.
+// StopOptions configures how nodes are stopped.
 type StopOptions struct {
 	// Silence is how long the node's alerts are silenced. If it is 0, they are not silenced.
 	Silence time.Duration
-	// Confirm is called before a stop that makes classic queues unavailable. An error cancels the stop.
+	// Confirm is called before a stop that makes queues unavailable. An error cancels the stop.
 	Confirm func(question string) error
 }
 
@@ -191,8 +191,14 @@ func formatQueues(queues []plan.QueueID) string {
 }
 
 // StopAll stops all nodes at the same time. Load balancers and monitoring keep running.
-func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (StopResult, error) {
+func (m Maintenance) StopAll(ctx context.Context, o StopOptions) (StopResult, error) {
 	c := m.Cluster
+	err := o.Confirm(fmt.Sprintf("All queues of stack %s will be unavailable. Classic queues lose their "+
+		"transient messages\nand any messages over a length limit. Queues that are not durable are deleted.",
+		c.Stack()))
+	if err != nil {
+		return StopResult{}, err
+	}
 	// Restarting a cluster that is down is a repair, which does not wait for other commands.
 	isServing := m.majorityServes(ctx)
 	if isServing {
@@ -208,7 +214,7 @@ func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (StopRe
 		// Without a majority, it may be impossible to consume the messages or to change a policy.
 		m.Progress.Printf("Warning: %v.", err)
 	}
-	result := StopResult{SilencedUntil: m.silence(ctx, clusterSilenceComment, silence, allAlerts())}
+	result := StopResult{SilencedUntil: m.silence(ctx, clusterSilenceComment, o.Silence, allAlerts())}
 	m.Progress.Printf("Stopping all nodes.")
 	// The marker file informs each agent that the whole cluster is stopping. Without the file, an agent would
 	// delay its own stop until any node that is already down has returned. Errors are ignored, because the
@@ -379,13 +385,19 @@ func (m Maintenance) Start(ctx context.Context, nodes []topology.NodeOutput) (St
 	if err != nil {
 		return result, err
 	}
-	return result, m.EndSilences(ctx, nodes)
+	return result, m.endSilencesOf(ctx, nodes)
 }
 
-// EndSilences ends the alert silences that Stop created for the given nodes, which must be running again.
+// EndSilences ends the alert silences of the nodes that serve clients again, and of the whole cluster.
+func (m Maintenance) EndSilences(ctx context.Context) error {
+	isDown := func(node topology.NodeOutput) bool { return !m.Cluster.Serves(ctx, node) }
+	return m.endSilencesOf(ctx, slices.DeleteFunc(slices.Clone(m.Cluster.Nodes()), isDown))
+}
+
+// endSilencesOf ends the alert silences that Stop created for the given nodes, which must be running again.
 // It also ends the silence that StopAll created for the whole cluster, because the cluster is serving
 // clients again, even if some other node is still stopped.
-func (m Maintenance) EndSilences(ctx context.Context, nodes []topology.NodeOutput) error {
+func (m Maintenance) endSilencesOf(ctx context.Context, nodes []topology.NodeOutput) error {
 	silenceComments := []string{clusterSilenceComment}
 	for _, node := range nodes {
 		silenceComments = append(silenceComments, nodeSilenceComment(node.Name))

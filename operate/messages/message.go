@@ -20,6 +20,10 @@ const (
 // protocolByModule maps the names of RabbitMQ's message container modules to protocol names.
 var protocolByModule = map[string]string{"mc_amqpl": AMQP091, "mc_amqp": AMQP10, "mc_mqtt": MQTT}
 
+// NewQueueDelay is how long a new queue is left unused. RabbitMQ can lose the messages of a quorum queue
+// whose nodes are killed within about a second of its declaration.
+const NewQueueDelay = 5 * time.Second
+
 // Message describes a message that was read from a queue. The exported fields are used only for decisions
 // and for display. A [Transfer] does not rebuild the message from them, but moves it in RabbitMQ's internal
 // format.

@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -30,6 +31,22 @@ const (
 	// dialTimeout is the timeout for a test connection to the old cluster.
 	dialTimeout = 10 * time.Second
 )
+
+// AMQPAddresses returns the value for [Migration.AMQP]: the given AMQP URLs, each with an explicit port. If
+// there are none, it derives them from the URLs of the old cluster's management API.
+func AMQPAddresses(amqp, management []*url.URL) []*url.URL {
+	if len(amqp) == 0 {
+		for _, u := range management {
+			scheme := strings.Replace(u.Scheme, "http", "amqp", 1)
+			amqp = append(amqp, &url.URL{Scheme: scheme, Host: net.JoinHostPort(u.Hostname(), "")})
+		}
+	}
+	defaultPorts := map[string]int{"amqp": topology.AMQPPort, "amqps": topology.AMQPTLSPort}
+	for _, u := range amqp {
+		u.Host = net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), strconv.Itoa(defaultPorts[u.Scheme])))
+	}
+	return amqp
+}
 
 // password returns the password of the migration's user in the old cluster. It is derived from the stack's
 // administrator password, so it is the same in every run.

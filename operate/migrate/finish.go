@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"warren/internal/wait"
@@ -62,7 +61,7 @@ func (m *Migration) awaitUnused(
 	startedAt := time.Now()
 	err = m.waitUntil(ctx, linkTimeout, "the old cluster to stay unused", func(snap snapshot) error {
 		var status Status
-		status, leftovers = makeStatus(snap, m.Options).without(m.Leave)
+		status, leftovers = makeStatus(snap, m.Options).without(m.leaves)
 		if obstacles := status.Obstacles(); len(obstacles) > 0 {
 			return refuse(heading, obstacles...)
 		}
@@ -74,15 +73,15 @@ func (m *Migration) awaitUnused(
 	return leftovers, err
 }
 
-// without returns a copy of the status that omits the named queues and exchanges. leftovers describes the
+// without returns a copy of the status that omits the selected queues and exchanges. leftovers describes the
 // messages that the omitted queues and exchanges still hold in the old cluster.
-func (s Status) without(names []string) (remaining Status, leftovers []string) {
+func (s Status) without(omit func(name string) bool) (remaining Status, leftovers []string) {
 	remaining = s
 	remaining.Queues = nil
 	remaining.Immovable = nil
 	for _, q := range s.Queues {
 		switch {
-		case !slices.Contains(names, q.Name):
+		case !omit(q.Name):
 			remaining.Queues = append(remaining.Queues, q)
 		case q.Old.Messages != 0:
 			leftovers = append(leftovers,
@@ -90,7 +89,7 @@ func (s Status) without(names []string) (remaining Status, leftovers []string) {
 		}
 	}
 	for _, immovable := range s.Immovable {
-		if slices.Contains(names, immovable.Name) {
+		if omit(immovable.Name) {
 			leftovers = append(leftovers, immovable.Description)
 		} else {
 			remaining.Immovable = append(remaining.Immovable, immovable)
@@ -108,15 +107,8 @@ func (m *Migration) describeLeftovers(ctx context.Context) []string {
 	if err != nil {
 		return []string{"any messages in the old cluster, which could not be checked: " + err.Error()}
 	}
-	var names []string
-	for _, q := range status.Queues {
-		names = append(names, q.Name)
-	}
-	for _, immovable := range status.Immovable {
-		names = append(names, immovable.Name)
-	}
 	// Omit every queue and exchange, to get descriptions of all remaining messages.
-	_, leftovers := status.without(names)
+	_, leftovers := status.without(func(string) bool { return true })
 	return append(leftovers, DescribeClients(status.Clients)...)
 }
 

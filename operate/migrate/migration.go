@@ -74,6 +74,7 @@ type Options struct {
 }
 
 func (o Options) requestsMove(queue string) bool { return o.MoveAll || slices.Contains(o.Move, queue) }
+func (o Options) leaves(name string) bool        { return slices.Contains(o.Leave, name) }
 
 // record is the persistent state of a migration. It is stored in a global parameter in the stack.
 type record struct {

@@ -96,7 +96,7 @@ func TestObstaclesToFinishing(t *testing.T) {
 func TestLeaveExcludesQueuesAndReportsTheirContents(t *testing.T) {
 	snap := testSnapshot(t, 3, 0)
 	snap.old.addQueue("log", func(q *queue) { q.Type = topology.StreamQueue })
-	remaining, leftovers := makeStatus(snap, Options{}).without([]string{"log"})
+	remaining, leftovers := makeStatus(snap, Options{}).without(Options{Leave: []string{"log"}}.leaves)
 	assert.Regexp(t, `^\[queue q [^\n]*\]$`, fmt.Sprint(remaining.Obstacles()))
 	assert.Len(t, remaining.Obstacles(), 1)
 	assert.Regexp(t, "queue log .* contains 1 message", fmt.Sprint(leftovers))

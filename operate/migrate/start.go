@@ -15,10 +15,6 @@ import (
 	"warren/operate/messages"
 )
 
-// newQueueDelay is how long a new queue is left unused. RabbitMQ can lose the messages of a quorum queue
-// whose nodes are killed within about a second of its declaration.
-const newQueueDelay = 5 * time.Second
-
 // Start declares the definitions that the stack does not have, and then links and unlinks queues according
 // to where their consumers are. A link is a shovel that moves a queue's messages from the old cluster to
 // the stack. Start returns when the links are running. The status in the returned plan explains which
@@ -136,9 +132,9 @@ func (m *Migration) declare(ctx context.Context, plan Plan) error {
 	return m.grantAccess(ctx)
 }
 
-// wasJustDeclared reports whether this process declared the queue less than newQueueDelay ago.
+// wasJustDeclared reports whether this process declared the queue less than messages.NewQueueDelay ago.
 func (m *Migration) wasJustDeclared(id definitions.ID) bool {
-	return time.Since(m.declaredAt[id]) < newQueueDelay
+	return time.Since(m.declaredAt[id]) < messages.NewQueueDelay
 }
 
 // checkStatisticsCurrent returns nil once RabbitMQ's statistics, which lag by several seconds, reflect

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,7 +33,7 @@ func (m Move) check(from, to messages.Queue, actual *definitions.Application) er
 	if err := to.CheckPermanent(); err != nil {
 		problems = append(problems, fmt.Errorf("%w. Choose a permanent queue", err))
 	}
-	if m.New != nil && m.New.QueueType() != "" && m.New.QueueType() != to.Type {
+	if m.newQueue != nil && m.newQueue.QueueType() != "" && m.newQueue.QueueType() != to.Type {
 		problems = append(problems, fmt.Errorf("%s already exists as a %s queue. Choose another name", to, to.Type))
 	}
 	problems = append(problems, m.checkRequestedArguments(actual))
@@ -48,16 +49,16 @@ func (m Move) check(from, to messages.Queue, actual *definitions.Application) er
 // requested. This happens when a move is interrupted, and is then run again with a corrected argument.
 func (m Move) checkRequestedArguments(actual *definitions.Application) error {
 	existing, exists := actual.Find(m.ID(m.To))
-	if m.New == nil || !exists {
+	if m.newQueue == nil || !exists {
 		return nil
 	}
 	var differences []string
-	for _, name := range slices.Sorted(slices.Values(m.Requested)) {
+	for _, name := range slices.Sorted(maps.Keys(m.Arguments)) {
 		if name == topology.QueueTypeArgument {
 			continue // The type is checked separately.
 		}
 		found := formatArgument(existing, name)
-		requested := formatArgument(*m.New, name)
+		requested := formatArgument(*m.newQueue, name)
 		if found != requested {
 			differences = append(differences,
 				fmt.Sprintf("%s (existing: %s, requested: %s)", name, found, requested))
@@ -98,7 +99,7 @@ func checkCapacity(from, to messages.Queue) error {
 func (m Move) behaviorChanges(from, to messages.Queue, actual *definitions.Application) []string {
 	var changes []string
 	compare := func(setting, before, after string) {
-		if before != after && !slices.Contains(m.Requested, "x-"+setting) {
+		if _, requested := m.Arguments["x-"+setting]; before != after && !requested {
 			changes = append(changes, fmt.Sprintf("%s is %s for %s, but %s for %s.", setting, before, m.From, after,
 				m.To))
 		}

@@ -82,8 +82,8 @@ func TestMovesThatWouldLoseOrChangeMessagesAreRefused(t *testing.T) {
 func TestARequestedChangeNeedsNoAcceptance(t *testing.T) {
 	to := queueNamed("new")
 	to.MessageTTL = new(time.Second)
-	// Requested lists the arguments that the operator has changed on purpose.
-	move := Move{VHost: "/", From: "old", To: "new", Requested: []string{"x-message-ttl"}}
+	// Arguments contains the arguments that the operator has changed on purpose.
+	move := Move{VHost: "/", From: "old", To: "new", Arguments: map[string]string{"x-message-ttl": "1000"}}
 	assert.NoError(t, move.check(queueNamed("old"), to, &definitions.Application{}))
 }
 
@@ -136,7 +136,7 @@ func TestAnExistingQueueMustHaveTheRequestedArguments(t *testing.T) {
 		overrides := map[string]string{"x-message-ttl": requestedTTL}
 		requested, _ := Successor(old, "new", topology.QuorumQueue, overrides, topology.NewestSeries)
 		move := Move{
-			VHost: "/", From: "old", To: "new", New: &requested, Requested: []string{"x-message-ttl"},
+			VHost: "/", From: "old", To: "new", newQueue: &requested, Arguments: overrides,
 			AcceptChanges: true,
 		}
 		actual := definitions.New(slices.Values([]definitions.Item{existing}))
@@ -158,7 +158,10 @@ func TestALowerLengthLimitIsAChange(t *testing.T) {
 		to := queueNamed("new")
 		to.MaxLength = after
 		to.MaxBytes = after
-		move := Move{VHost: "/", From: "old", To: "new", Requested: requested}
+		move := Move{VHost: "/", From: "old", To: "new", Arguments: map[string]string{}}
+		for _, name := range requested {
+			move.Arguments[name] = "10"
+		}
 		return move.check(from, to, &definitions.Application{})
 	}
 	low := new(int64(10))

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -40,9 +41,14 @@ func TestAQueueMovesWhileMessagesFlow(t *testing.T) {
 	var viaExchange, direct []string
 	publishers.Go(func() { viaExchange = publish(ctx, t, producer, "amq.topic", "moving.on", 0) })
 
-	// Interrupt the first run at its first progress report.
+	// Interrupt the first run at its first progress report after the notice about x-max-priority, which
+	// quorum queues do not support.
 	interruptCtx, interrupt := context.WithCancel(t.Context())
-	move.Progress = func(string) { interrupt() }
+	move.Progress = func(line string) {
+		if !strings.HasSuffix(line, ": x-max-priority") {
+			interrupt()
+		}
+	}
 	_, err := move.Run(interruptCtx, c, readState(t, c))
 	require.ErrorIs(t, err, context.Canceled)
 	require.ErrorContains(t, err, "Run the same command again")
@@ -63,7 +69,7 @@ func TestAQueueMovesWhileMessagesFlow(t *testing.T) {
 // setUpMove declares a classic queue with a binding, and returns a move to a queue that does not exist yet.
 func setUpMove(t *testing.T, c *cluster.Cluster) movequeue.Move {
 	t.Helper()
-	move := movequeue.Move{VHost: "/", From: "moving-old", To: "moving-new"}
+	move := movequeue.Move{VHost: "/", From: "moving-old", To: "moving-new", Type: topology.QuorumQueue}
 	livetest.DeclareQueue(t, c, move.From, map[string]any{
 		topology.QueueTypeArgument: topology.ClassicQueue, "x-max-priority": 5, "x-max-length": 10_000_000,
 		"x-overflow": "reject-publish"})
@@ -71,12 +77,6 @@ func setUpMove(t *testing.T, c *cluster.Cluster) movequeue.Move {
 		return api.DeclareBinding("/", rabbithole.BindingInfo{Source: "amq.topic", Destination: move.From,
 			DestinationType: "queue", RoutingKey: "moving.#"})
 	}))
-	old, _ := readState(t, c).Actual.Find(move.ID(move.From))
-	queue, dropped := movequeue.Successor(old, move.To, topology.QuorumQueue, nil, topology.NewestSeries)
-	// Successor drops x-max-priority, because it is an argument of classic queues and the new queue is a
-	// quorum queue.
-	assert.Equal(t, []string{"x-max-priority"}, dropped)
-	move.New = &queue
 	t.Cleanup(func() {
 		_ = livetest.CallAPI(context.WithoutCancel(t.Context()), c,
 			func(api *rabbithole.Client) (*http.Response, error) { return api.DeleteQueue("/", move.To) })

@@ -7,7 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
+	"strings"
 	"time"
 
 	"warren/definitions"
@@ -21,9 +21,6 @@ import (
 )
 
 const (
-	// newQueueDelay is how long a new queue is left unused. RabbitMQ can lose the messages of a quorum queue
-	// whose nodes are killed within about a second after it was declared.
-	newQueueDelay = 5 * time.Second
 	// quietPeriod is how long the old queue has to stay empty before a move ends.
 	quietPeriod = 5 * time.Second
 	// stallTimeout limits two things: how long a move waits for messages that other consumers hold, and how
@@ -35,15 +32,20 @@ const (
 type Move struct {
 	// From and To are the names of the old and the new queue, which are both in VHost.
 	VHost, From, To string
-	// New is the definition of the new queue. If it is nil, that queue must already exist.
-	New *definitions.Item
-	// Requested lists the queue arguments, such as "x-message-ttl", that the operator has explicitly set or
-	// removed for the new queue. The queues may differ in these arguments without AcceptChanges.
-	Requested []string
+	// Type and Arguments, if either is set, make the new queue a copy of the old queue with these changes; see
+	// [Successor]. The queues may differ in these arguments without AcceptChanges.
+	Type      string
+	Arguments map[string]string
+	// ReadFiles returns the stack's definitions files. It is called only if the new queue is missing, and
+	// neither Type nor Arguments is set.
+	ReadFiles func() (*definitions.Application, error)
 	// AcceptChanges allows a move after which messages are treated differently than before.
 	AcceptChanges bool
 	// Progress receives reports of what the move is doing or waiting for.
 	Progress progress.Func
+
+	// newQueue is the definition of the new queue. If it is nil, that queue must already exist.
+	newQueue *definitions.Item
 }
 
 // Result describes the outcome of a move.
@@ -65,6 +67,9 @@ type Result struct {
 func (m Move) Run(ctx context.Context, c *cluster.Cluster, state *live.State) (Result, error) {
 	r := &moveRun{Move: m, state: state, broker: messages.OnCluster(c), result: Result{Changes: []live.Result{}}}
 	defer r.broker.Close()
+	if err := r.defineNewQueue(); err != nil {
+		return r.result, err
+	}
 	if err := r.prepare(ctx); err != nil {
 		return r.result, fmt.Errorf("%s was not moved:\n%w", m.ID(m.From), err)
 	}
@@ -102,6 +107,35 @@ type moveRun struct {
 	result Result
 }
 
+// defineNewQueue derives the new queue from the old queue, or looks it up in the definitions files.
+func (r *moveRun) defineNewQueue() error {
+	if r.Type != "" || len(r.Arguments) > 0 {
+		target, err := r.state.Target()
+		if err != nil {
+			return err
+		}
+		old, _ := r.state.Actual.Find(r.ID(r.From)) // If the queue is missing, prepare reports that.
+		queue, dropped := Successor(old, r.To, r.Type, r.Arguments, target.Series)
+		if len(dropped) > 0 {
+			r.Progress.Printf("%s will not inherit these arguments from %s: %s", r.To, r.From,
+				strings.Join(dropped, ", "))
+		}
+		r.newQueue = &queue
+		return nil
+	}
+	if _, exists := r.state.Actual.Find(r.ID(r.To)); exists {
+		return nil
+	}
+	app, err := r.ReadFiles()
+	if err != nil {
+		return fmt.Errorf("looking up the definition of %s: %w", r.ID(r.To), err)
+	}
+	if queue, defined := app.Find(r.ID(r.To)); defined {
+		r.newQueue = &queue
+	}
+	return nil
+}
+
 // prepare runs all checks before any binding or message is touched. The policies that apply to the new
 // queue can only be determined once it exists, so the queue is declared for the check, and is deleted again
 // if the move is refused.
@@ -137,7 +171,7 @@ func (r *moveRun) prepare(ctx context.Context) error {
 	}
 
 	// Wait even if the queue already existed, because an interrupted run may have declared it a moment ago.
-	return wait.Sleep(ctx, newQueueDelay)
+	return wait.Sleep(ctx, messages.NewQueueDelay)
 }
 
 // declare declares the new queue if it does not exist, and reports whether it did so.
@@ -148,14 +182,14 @@ func (r *moveRun) declare(ctx context.Context) (bool, error) {
 	if _, exists := r.state.Actual.Find(r.ID(r.To)); exists {
 		return false, nil
 	}
-	if r.New == nil {
+	if r.newQueue == nil {
 		return false, fmt.Errorf("%s does not exist. Either add it to the definitions files, or specify its type "+
 			"with --type", r.ID(r.To))
 	}
-	if err := r.state.Declare(ctx, []definitions.Item{*r.New}); err != nil {
+	if err := r.state.Declare(ctx, []definitions.Item{*r.newQueue}); err != nil {
 		return false, err
 	}
-	r.result.Changes = append(r.result.Changes, live.Result{ID: r.New.ID, Outcome: live.Created})
+	r.result.Changes = append(r.result.Changes, live.Result{ID: r.newQueue.ID, Outcome: live.Created})
 	return true, r.state.Refresh(ctx)
 }
 
@@ -168,7 +202,7 @@ func (r *moveRun) removeNewQueue(ctx context.Context) error {
 	if to.Messages()+to.Consumers > 0 {
 		return nil
 	}
-	return r.state.Delete(ctx, "queues/"+url.PathEscape(r.VHost)+"/"+url.PathEscape(r.To))
+	return r.state.Delete(ctx, live.Path("queues", r.VHost, r.To))
 }
 
 // moveBindings adds all bindings to the new queue before it removes any from the old queue. Every message

@@ -3,8 +3,11 @@ package timers
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,6 +32,55 @@ type Timer struct {
 	Directory string
 	// Arguments contains the arguments for the warren command.
 	Arguments []string
+}
+
+// BackupOptions configures the scheduled backups.
+type BackupOptions struct {
+	// Directory receives the archives. If it is empty, no backups are scheduled.
+	Directory string
+	// KeyFile is the path of the backup key, or empty for the default.
+	KeyFile string
+	// Keep is the number of archives to keep.
+	Keep int
+	// NoCheck omits the weekly check of the newest archive.
+	NoCheck bool
+}
+
+// Select returns the requested backup timers, and the renewal timer if the stack uses TLS.
+func Select(outputs topology.Outputs, backups BackupOptions) ([]Timer, error) {
+	var selected []Timer
+	if backups.Directory != "" {
+		series, err := topology.ParseSeries(outputs.RabbitMQSeries)
+		if err != nil || !series.HasBackups() {
+			return nil, fmt.Errorf("--backup-dir requires RabbitMQ 4.3, but the stack runs %s",
+				outputs.RabbitMQSeries)
+		}
+		directory, err := filepath.Abs(backups.Directory)
+		if err != nil {
+			return nil, err
+		}
+		if _, err := os.ReadDir(directory); err != nil {
+			return nil, fmt.Errorf("--backup-dir: %w", err)
+		}
+		key := backups.KeyFile
+		if key != "" {
+			key, err = filepath.Abs(key)
+			if err != nil {
+				return nil, err
+			}
+		}
+		selected = append(selected, Backup(directory, backups.Keep, key))
+		if !backups.NoCheck {
+			selected = append(selected, BackupCheck(directory, key))
+		}
+	}
+	if outputs.HasTLS() {
+		selected = append(selected, Renewal())
+	}
+	if len(selected) == 0 {
+		return nil, errors.New("the stack has no certificates to renew: pass --backup-dir to schedule backups")
+	}
+	return selected, nil
 }
 
 // Backup returns the timer of a nightly backup into a directory. keep is the number of archives to keep.

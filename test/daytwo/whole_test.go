@@ -137,7 +137,8 @@ func testStopAllChecksLimits(t *testing.T, s *sharedStack) {
 	require.NoError(t, err)
 	publishConfirmed(t, channel, "full")
 
-	_, err = maintenance.Maintenance{Cluster: s.c}.StopAll(t.Context(), 0)
+	_, err = maintenance.Maintenance{Cluster: s.c}.StopAll(t.Context(),
+		maintenance.StopOptions{Confirm: func(string) error { return nil }})
 	require.ErrorContains(t, err, `over their limit: "full"`)
 }
 

@@ -1,4 +1,4 @@
-package main
+package timers
 
 import (
 	"os"
@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/operate/timers"
 	"warren/test/pulumienv"
 )
 
@@ -16,7 +15,7 @@ func TestUnitsOmitABackendWithCredentials(t *testing.T) {
 	require.NoError(t, os.WriteFile("Pulumi.yaml", []byte("name: q\nruntime: warren\n"), 0o600))
 	t.Setenv("PULUMI_BACKEND_URL", "postgres://db/states?password=s3cret")
 	t.Setenv("DOCKER_HOST", "ssh://ops@192.0.2.1")
-	environment, secretNames, err := timerEnvironment(t.Context(), "prod")
+	environment, secretNames, err := CurrentEnvironment(t.Context(), "prod")
 	require.NoError(t, err)
 	assert.NotContains(t, environment.Variables, "PULUMI_BACKEND_URL")
 	assert.Contains(t, secretNames, "PULUMI_BACKEND_URL")
@@ -27,10 +26,10 @@ func TestUnitsKeepTheBackendOfTheCurrentLogin(t *testing.T) {
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.WriteFile("Pulumi.yaml", []byte("name: warren\nmain: infra\n"), 0o600))
 	pulumienv.LogIn(t, "s3://states")
-	environment, _, err := timerEnvironment(t.Context(), "acme/prod")
+	environment, _, err := CurrentEnvironment(t.Context(), "acme/prod")
 	require.NoError(t, err)
 	assert.Equal(t, "s3://states", environment.Variables["PULUMI_BACKEND_URL"])
-	for name := range timers.Renewal().Units(environment) {
+	for name := range Renewal().Units(environment) {
 		assert.NotContains(t, name, "acme")
 	}
 }

@@ -24,9 +24,9 @@ type Summary struct {
 	// NotPublished is the number of messages that were never attempted because the run was interrupted.
 	NotPublished int64 `json:"notPublished"`
 	// Seconds is how long the run took.
-	Seconds float64 `json:"seconds"`
+	Seconds float64 `json:"durationSeconds"`
 	// Latency summarizes the time from publishing to the confirm, in nanoseconds, for the confirmed messages.
-	Latency checker.Latency `json:"confirmLatency"`
+	Latency checker.Latency `json:"confirmLatencyNanoseconds"`
 
 	// latencies contains at most maxLatencies samples.
 	latencies []time.Duration

@@ -253,8 +253,8 @@ func formatResources(node doctor.NodeStatus) (uptime, memory, disk string) {
 	if node.UptimeSeconds == 0 {
 		return "-", "-", "-"
 	}
-	uptime := time.Duration(node.UptimeSeconds * float64(time.Second))
-	return uptime.Round(time.Second).String(),
+	elapsed := time.Duration(node.UptimeSeconds * float64(time.Second))
+	return elapsed.Round(time.Second).String(),
 		fmt.Sprintf("%v of %v", doctor.FormatBytes(node.MemoryUsed), doctor.FormatBytes(node.MemoryLimit)),
 		doctor.FormatBytes(node.DiskFree)
 }

@@ -8,7 +8,8 @@ import (
 	"path"
 	"regexp"
 	"slices"
-	"strings"
+
+	"warren/internal/english"
 )
 
 // PluginDirs lists the directories in which third-party plugins are installed. The first is for images
@@ -59,7 +60,7 @@ func CheckPlugin(file string, content []byte) error {
 	case len(plugins) == 0:
 		return errors.New("is an archive without a plugin")
 	case !slices.Contains(plugins, PluginName(file)):
-		return fmt.Errorf("contains the plugin %s, but is not named after it", strings.Join(plugins, " and "))
+		return fmt.Errorf("contains the plugin %s, but is not named after it", english.List(plugins))
 	}
 	return nil
 }

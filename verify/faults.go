@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"warren/internal/english"
@@ -93,7 +92,7 @@ func (o Options) begin(
 		return nil
 	}
 	if err := obtainImages(ctx, c, missing, o.Progress); err != nil {
-		return fmt.Errorf("getting %s for the faults: %w", strings.Join(missing, " and "), err)
+		return fmt.Errorf("getting %s for the faults: %w", english.List(missing), err)
 	}
 	return nil
 }

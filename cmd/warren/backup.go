@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
 
 	"warren/infra/deploy"
@@ -189,7 +188,7 @@ func describeArchive(out io.Writer, a *backup.Archive) {
 	fmt.Fprintf(out, "The archive is intact, and %s.\n", signature)
 	printField(out, "Stack", a.Stack+", saved "+a.Began.Format(timeLayout))
 	printField(out, "Data", fmt.Sprintf("%s from %s, written by the image %s",
-		units.HumanSizeWithPrecision(float64(a.Bytes), 3), strings.Join(a.Nodes, ", "), a.Image))
+		english.Bytes(a.Bytes), strings.Join(a.Nodes, ", "), a.Image))
 	printField(out, "Plugins", a.Plugins()...)
 }
 
@@ -258,7 +257,7 @@ func (o *options) writeBackup(cmd *cobra.Command, name string, flags backupFlags
 func printManifest(out io.Writer, m backup.Manifest) {
 	fmt.Fprintf(out, "The archive contains %s in %s of stack %s, as of %s: %s from %s.\n",
 		english.Plural(m.Messages(), "message"), english.Plural(len(m.Queues), "queue"), m.Stack,
-		m.Began.Format(timeLayout), units.HumanSizeWithPrecision(float64(m.Bytes), 3),
+		m.Began.Format(timeLayout), english.Bytes(m.Bytes),
 		strings.Join(m.Nodes, ", "))
 	if len(m.Omissions) > 0 {
 		fmt.Fprintln(out, "It does not include:")

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"warren/internal/english"
 	"warren/internal/terminal"
 	"warren/operate/doctor"
 )
@@ -71,16 +72,14 @@ func writeDiagnosisGroup(text *strings.Builder, group []doctor.Diagnosis) {
 	// omitted counts the hidden diagnoses whose fix needs commands that have not been printed.
 	omitted := 0
 	for i, d := range group {
+		findings = append(findings, d.Summary)
 		if i < maxDiagnosesPerGroup {
-			findings = append(findings, d.Summary)
 			fix = mergeSteps(fix, d.Fix)
 		} else if len(unseenLines(d.Fix, fix)) > 0 {
 			omitted++
 		}
 	}
-	if more := len(group) - maxDiagnosesPerGroup; more > 0 {
-		findings = append(findings, fmt.Sprintf("and %d more", more))
-	}
+	findings = english.Truncate(findings, maxDiagnosesPerGroup)
 	if omitted > 0 {
 		fix = append(fix,
 			fmt.Sprintf("# Run `warren doctor --json` to see the commands for the other %d.", omitted))

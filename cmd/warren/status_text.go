@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/internal/terminal"
 	"warren/operate/doctor"
@@ -255,8 +256,8 @@ func formatResources(node doctor.NodeStatus) (uptime, memory, disk string) {
 	}
 	elapsed := time.Duration(node.UptimeSeconds * float64(time.Second))
 	return elapsed.Round(time.Second).String(),
-		fmt.Sprintf("%v of %v", doctor.FormatBytes(node.MemoryUsed), doctor.FormatBytes(node.MemoryLimit)),
-		doctor.FormatBytes(node.DiskFree)
+		fmt.Sprintf("%v of %v", english.Bytes(node.MemoryUsed), english.Bytes(node.MemoryLimit)),
+		english.Bytes(node.DiskFree)
 }
 
 // balancerStates returns the states of a node in the load balancer's proxies, in the order of the HAProxy

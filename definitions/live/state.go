@@ -13,6 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"warren/definitions"
+	"warren/internal/english"
 	"warren/internal/observe"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
@@ -185,10 +186,7 @@ func (s *State) ForeignDefinitions(app *definitions.Application) []string {
 			names = append(names, item.String())
 		}
 	}
-	if len(names) > maxListed {
-		names = append(names[:maxListed], fmt.Sprintf("and %d more", len(names)-maxListed))
-	}
-	return names
+	return english.Truncate(names, maxListed)
 }
 
 // Passwords returns the passwords of the application's users from the stack outputs, by user name.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"warren/internal/engine"
+	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/internal/wait"
 	"warren/topology"
@@ -48,18 +49,18 @@ func (s *LiveState) CheckData(cluster *topology.Cluster) error {
 	if len(moving) > 1 && slices.ContainsFunc(moving, isRunning) {
 		problems = append(problems, fmt.Sprintf("%s cannot move to other hosts in one deployment, because the "+
 			"first node to move would look for the others at their new addresses, and could hang while it boots. "+
-			"Move one node in each deployment", strings.Join(moving, " and ")))
+			"Move one node in each deployment", english.List(moving)))
 	}
 	if err := checkCopies(s.Observed, moving); err != nil {
 		problems = append(problems, fmt.Sprintf("moving %s to another host deletes the data on the old host, but "+
 			"%v. Restore the previous settings. Then move one node at a time while the cluster is running, after "+
 			"you have replaced each queue that depends on the node with a quorum queue that has three replicas "+
-			"(`warren move-queue`)", strings.Join(moving, " and "), err))
+			"(`warren move-queue`)", english.List(moving), err))
 	}
 	if err := checkCopies(s.Observed, missing); err != nil {
 		problems = append(problems, fmt.Sprintf("the data of %s cannot be found, and %v. Start any nodes that "+
 			"are stopped. If possible, also start the host that has the data, and check its entry in warren:hosts. %s",
-			strings.Join(missing, " and "), err, lostAdvice(cluster.Stack, "up")))
+			english.List(missing), err, lostAdvice(cluster.Stack, "up")))
 	}
 	if len(problems) == 0 {
 		return nil
@@ -196,7 +197,7 @@ func (s *LiveState) AwaitDisposable(
 	// The elections that follow the stop of a node can delay the proof.
 	err := wait.Within(ctx, observeTimeout, time.Second, "proof that the other nodes have it", check)
 	if err != nil {
-		return fmt.Errorf("the data of %s was not deleted: %w", strings.Join(nodes, " and "), err)
+		return fmt.Errorf("the data of %s was not deleted: %w", english.List(nodes), err)
 	}
 	return nil
 }

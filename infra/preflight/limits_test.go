@@ -106,7 +106,7 @@ func TestTheDiskOfARemoteEngineIsChecked(t *testing.T) {
 	docker := newLimitedEngine(t, false)
 	// The disk probe prints the number of free blocks and the block size.
 	docker.diskProbeOutput = "1000 4096\n"
-	assert.ErrorContains(t, runPreflight(t, docker.Fake, topology.Config{}), "0.0 GiB of free disk space")
+	assert.ErrorContains(t, runPreflight(t, docker.Fake, topology.Config{}), "B of free disk space")
 	docker.diskProbeOutput = "1000000000 4096\n"
 	assert.NoError(t, runPreflight(t, docker.Fake, topology.Config{}))
 	assert.Len(t, docker.Removed, len(docker.created), "all probe containers must be removed")

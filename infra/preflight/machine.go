@@ -3,6 +3,7 @@ package preflight
 import (
 	"context"
 	"fmt"
+	"io/fs"
 	"slices"
 	"sync"
 	"syscall"
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"warren/internal/engine"
+	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/topology"
 	"warren/topology/certificate"
@@ -283,9 +285,9 @@ func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []
 	perNode := max(cluster.MemoryLimit.Bytes(), idleNodeMemory)
 	nodes := countNodes(cluster, host)
 	need := int64(nodes) * perNode
-	memoryUsers := fmt.Sprintf("%d nodes of %s", nodes, formatGiB(perNode))
+	memoryUsers := fmt.Sprintf("%d nodes of %s", nodes, english.Bytes(perNode))
 	if nodes == 1 {
-		memoryUsers = "a node of " + formatGiB(perNode)
+		memoryUsers = "a node of " + english.Bytes(perNode)
 	}
 	if slices.Contains(cluster.LoadBalancerHosts, host) {
 		need += cluster.LoadBalancerMemory()
@@ -299,7 +301,7 @@ func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []
 		return nil
 	}
 	return []string{fmt.Sprintf("%s would need %s of memory, but the machine has only %s: lower "+
-		"warren:memoryLimit or warren:nodes", memoryUsers, formatGiB(need), formatGiB(info.MemTotal))}
+		"warren:memoryLimit or warren:nodes", memoryUsers, english.Bytes(need), english.Bytes(info.MemTotal))}
 }
 
 // freeDisk returns the number of free bytes on the disk where the engine stores its volumes.
@@ -354,7 +356,5 @@ func neededDisk(cluster *topology.Cluster, host string) int64 {
 func diskProblem(cluster *topology.Cluster, location string, free, need int64) string {
 	return fmt.Sprintf("%s has %s of free disk space, but the stack needs %s. Its nodes block publishers "+
 		"when free space is below warren:diskFreeLimit (%s): free some space, or lower that limit",
-		location, formatGiB(free), formatGiB(need), formatGiB(cluster.DiskFreeLimit.Bytes()))
+		location, english.Bytes(free), english.Bytes(need), english.Bytes(cluster.DiskFreeLimit.Bytes()))
 }
-
-func formatGiB(bytes int64) string { return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30)) }

@@ -96,7 +96,7 @@ func TestPreflightDisk(t *testing.T) {
 	// No disk has 4000 TB free. The error states that limit in GiB.
 	config := topology.Config{DiskFreeLimit: "4000TB", Ports: livestack.FreePorts(t)}
 	err := runPreflight(t, &enginetest.Fake{Local: true, DataRoot: t.TempDir()}, config)
-	assert.ErrorContains(t, err, "warren:diskFreeLimit (3725290.3 GiB)")
+	assert.ErrorContains(t, err, "warren:diskFreeLimit (3.6 PiB)")
 
 	// If the engine's directory is not accessible from this process, a container measures the disk. Here it
 	// prints that one block of 4096 bytes is free. "created" is the ID of the containers that the fake engine

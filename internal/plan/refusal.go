@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"warren/internal/english"
 	"warren/internal/terminal"
 	"warren/topology"
 )
@@ -143,7 +144,7 @@ const (
 func (r Refusal) Text() string {
 	render, known := refusalTexts[r.Kind]
 	if !known {
-		return fmt.Sprintf("%s: %s %s", r.Kind, joinWithAnd(r.Nodes), QueueList(r.Queues))
+		return fmt.Sprintf("%s: %s %s", r.Kind, english.List(r.Nodes), QueueList(r.Queues))
 	}
 	return render(r)
 }
@@ -169,31 +170,31 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 	ClusterMinority: func(r Refusal) string {
 		return fmt.Sprintf("No node can leave the cluster now. Removing a node requires a running majority, but "+
 			"%s %s not running. Start %s first.",
-			joinWithAnd(r.Nodes), plural(len(r.Nodes), "is", "are"), plural(len(r.Nodes), "it", "them"))
+			english.List(r.Nodes), plural(len(r.Nodes), "is", "are"), plural(len(r.Nodes), "it", "them"))
 	},
 	MembershipUnknown: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: no majority is running, so Warren cannot check which "+
 			"data exists only on %s. Put %[3]s back into warren:nodes and run `pulumi up`. Remove %[3]s again when "+
 			"the cluster is running.",
-			joinWithAnd(r.Nodes), plural(len(r.Nodes), "this node", "these nodes"), plural(len(r.Nodes), "it", "them"))
+			english.List(r.Nodes), plural(len(r.Nodes), "this node", "these nodes"), plural(len(r.Nodes), "it", "them"))
 	},
 	LastMnesiaNode: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot be the last node of this cluster. With the Mnesia metadata store, a node "+
 			"pauses when its only peer stops, and then cannot remove that peer from the cluster. Keep at least two "+
 			"nodes, or upgrade to a series with Khepri first.",
-			joinWithAnd(r.Nodes))
+			english.List(r.Nodes))
 	},
 	QueueMinorityOnRemoval: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: it has a replica of %s, and most of the other replicas "+
 			"are offline, so the messages cannot be copied. Start the missing nodes (%s), or put this node back "+
 			"into warren:nodes.",
-			r.firstNode(), QueueList(r.Queues), joinWithAnd(r.Nodes[1:]))
+			r.firstNode(), QueueList(r.Queues), english.List(r.Nodes[1:]))
 	},
 	QueueMinorityOnRejoin: func(r Refusal) string {
 		advice := "Only its old volume can restore the majority. If that volume is"
 		if len(r.Nodes) > 1 {
 			advice = fmt.Sprintf("Start RabbitMQ on the missing nodes (%s). If their data is",
-				joinWithAnd(r.Nodes[1:]))
+				english.List(r.Nodes[1:]))
 		}
 		return fmt.Sprintf("%s has lost its data and cannot rejoin the cluster: it is a voter in %s, which "+
 			"currently has no majority. If half of the nodes or more have lost their data, run `warren recover "+
@@ -204,20 +205,20 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 		return fmt.Sprintf("%s cannot leave the cluster: no replica of %s is running. Put the node back into "+
 			"warren:nodes and run `pulumi up`, which restarts crashed replicas. Only if you meant to delete the "+
 			"messages, finish the deletion instead:%s",
-			joinWithAnd(r.Nodes), QueueList(r.Queues), r.deleteCommands())
+			english.List(r.Nodes), QueueList(r.Queues), r.deleteCommands())
 	},
 	DurableQueuesOnRemoval: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: it has the only copy of %s. Warren does not move or "+
 			"delete durable queues. Move %s, or delete the queues that you do not need. These commands delete a "+
 			"queue only if it is empty and unused:%s",
-			joinWithAnd(r.Nodes), QueueList(r.Queues), plural(len(r.Queues), "it", "them"),
+			english.List(r.Nodes), QueueList(r.Queues), plural(len(r.Queues), "it", "them"),
 			r.deleteCommands("--if-empty", "--if-unused"))
 	},
 	DurableQueuesOnDownNode: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: it has the only copy of %s, and it is down, so Warren "+
 			"cannot check for messages. Start the node, or put it back into warren:nodes. Only if its data is "+
 			"permanently lost, remove it from the cluster together with %s: %s",
-			joinWithAnd(r.Nodes), QueueList(r.Queues),
+			english.List(r.Nodes), QueueList(r.Queues),
 			plural(len(r.Queues), "that queue", "those queues"),
 			r.command("forget_cluster_node", string(r.firstNode())))
 	},
@@ -226,40 +227,40 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 			"that data, because it may be the only copy. If the other cluster is complete, the node starts as part "+
 			"of it. To make the node a member of this cluster instead, back up its volume or make sure that it is "+
 			"not needed. Then remove its container and its volume, and run `pulumi up`.",
-			joinWithAnd(r.Nodes))
+			english.List(r.Nodes))
 	},
 	OtherCluster: func(r Refusal) string {
 		return fmt.Sprintf("%s is in another cluster, together with other nodes. Warren does not move it, "+
 			"because that would delete its data. List the members of its cluster with %s, and decide which "+
-			"cluster to keep.", joinWithAnd(r.Nodes), r.commandOn(r.firstNode(), "cluster_status"))
+			"cluster to keep.", english.List(r.Nodes), r.commandOn(r.firstNode(), "cluster_status"))
 	},
 	StandaloneWithQueues: func(r Refusal) string {
 		return fmt.Sprintf("%s is in a cluster of its own and has queues. They would be lost if it joined the "+
 			"other nodes or was removed. List them with %s, and move or delete them first.",
-			joinWithAnd(r.Nodes),
+			english.List(r.Nodes),
 			r.commandOn(r.firstNode(), "eval", "rabbit_amqqueue:list_names()."))
 	},
 	BootstrapOverData: func(r Refusal) string {
 		return fmt.Sprintf("Only %s %s data, and %s not serving. Without %s, the other nodes would form a new, "+
 			"empty cluster. Bring the missing volumes back. If they are permanently lost, run `warren recover "+
 			"--stack %s`.",
-			joinWithAnd(r.Nodes), plural(len(r.Nodes), "has", "have"), plural(len(r.Nodes), "it is", "they are"),
+			english.List(r.Nodes), plural(len(r.Nodes), "has", "have"), plural(len(r.Nodes), "it is", "they are"),
 			plural(len(r.Nodes), "it", "them"), r.Stack)
 	},
 	NoDataNodeKept: func(r Refusal) string {
 		return fmt.Sprintf("The stack would keep none of the nodes that have its data: %s. Keep at least one of "+
 			"them in warren:nodes until the new nodes are members, and remove it in a later step. To delete "+
-			"everything, run `%s`.", joinWithAnd(r.Nodes), r.destroyCommand())
+			"everything, run `%s`.", english.List(r.Nodes), r.destroyCommand())
 	},
 	RAMWithKhepri: func(r Refusal) string {
 		return fmt.Sprintf("The cluster uses Khepri, which has no RAM nodes. Remove %s from nodeTypes.",
-			joinWithAnd(r.Nodes))
+			english.List(r.Nodes))
 	},
 	TypeChange: func(r Refusal) string {
 		return fmt.Sprintf("The type of %s cannot change, because RabbitMQ would delete everything on %s. Undo "+
 			"the change to nodeTypes. Alternatively, list the nodes by name in warren:nodes, with a new node of "+
 			"the other type in place of %[2]s.",
-			joinWithAnd(r.Nodes), plural(len(r.Nodes), "this node", "these nodes"))
+			english.List(r.Nodes), plural(len(r.Nodes), "this node", "these nodes"))
 	},
 	DistributionChange: func(r Refusal) string {
 		transport := "in plain text"
@@ -271,7 +272,7 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 so a rolling restart cannot apply this change. Either
   - undo the change to warren:tls, warren:tlsInterNode or warren:hosts; or
   - stop all nodes at once and run pulumi up again, which starts them together. Messages are kept, and clients have to wait:
-    docker stop %s`, joinWithAnd(r.Nodes), transport, strings.Join(r.containers(r.Nodes...), " "))
+    docker stop %s`, english.List(r.Nodes), transport, strings.Join(r.containers(r.Nodes...), " "))
 	},
 	CookieChange: func(r Refusal) string {
 		containers := r.containers(r.Nodes...)
@@ -283,23 +284,23 @@ so a rolling restart cannot apply this change. Either
 - or deploy from the clone or with the state that created the stack, which contains the cookie; or
 - change the cookie of all nodes at once: remove their containers, and run pulumi up. Their data stays on the volumes:
     docker stop %[5]s && docker rm %[5]s`,
-			joinWithAnd(r.Nodes), containers[0], topology.CookiePath, r.Stack, strings.Join(containers, " "))
+			english.List(r.Nodes), containers[0], topology.CookiePath, r.Stack, strings.Join(containers, " "))
 	},
 	ForeignStack: func(r Refusal) string {
 		return fmt.Sprintf("%s was created from another state of this stack (%s; this one is %s): by another "+
 			"clone, with another backend, or before the state was lost. Nothing was changed. Deploy from that "+
 			"state, get it back from a backup with `warren restore ARCHIVE --state`, or choose another name for "+
 			"this stack.",
-			joinWithAnd(r.Nodes), quoteIfNeeded(r.From), quoteIfNeeded(r.To))
+			english.List(r.Nodes), quoteIfNeeded(r.From), quoteIfNeeded(r.To))
 	},
 	Downgrade: func(r Refusal) string {
 		return fmt.Sprintf("RabbitMQ cannot be downgraded: the data of %s is from series %s, and the image has "+
 			"%s. Set warren:image to series %s or newer. To start again without the data, run `%s` first.",
-			joinWithAnd(r.Nodes), r.From, r.To, r.From, r.destroyCommand())
+			english.List(r.Nodes), r.From, r.To, r.From, r.destroyCommand())
 	},
 	UpgradeSkipsSeries: func(r Refusal) string {
 		return fmt.Sprintf("RabbitMQ cannot be upgraded from %s to %s in one step. The data of %s is from %s: %s.",
-			r.From, r.To, joinWithAnd(r.Nodes), r.From, r.upgradeSteps())
+			r.From, r.To, english.List(r.Nodes), r.From, r.upgradeSteps())
 	},
 	FlagsDisabled: func(r Refusal) string {
 		return fmt.Sprintf("RabbitMQ %s starts only if all stable feature flags are enabled, and some are not. "+
@@ -311,13 +312,13 @@ so a rolling restart cannot apply this change. Either
 		return fmt.Sprintf("%s would be restarted. While a host is down, the cluster cannot do without %s: a "+
 			"queue or the metadata store would have no majority, or no replica to spare. Start the host, replace "+
 			"it in warren:hosts, or undo the change. Nothing was changed.",
-			joinWithAnd(r.Nodes), plural(len(r.Nodes), "it", "any of them"))
+			english.List(r.Nodes), plural(len(r.Nodes), "it", "any of them"))
 	},
 	RunsElsewhere: func(r Refusal) string {
 		return fmt.Sprintf("%s would be created, but a node with the same name is still serving on a host that "+
 			"is not in warren:hosts. Two nodes with the same name would lose messages. Switch that host off, or "+
 			"put it back into warren:hosts so that the node can leave the cluster.",
-			joinWithAnd(r.Nodes))
+			english.List(r.Nodes))
 	},
 	HalfDeleted: func(r Refusal) string {
 		return fmt.Sprintf("No replica of %s is running, although the nodes are. Either the replicas have "+
@@ -328,28 +329,28 @@ so a rolling restart cannot apply this change. Either
 	ReplicaPostponed: func(r Refusal) string {
 		return fmt.Sprintf("%s gets its replica of %s back later, when the other replicas are healthy. The "+
 			"missing replica is recorded in the cluster.",
-			joinWithAnd(r.Nodes), QueueList(r.Queues))
+			english.List(r.Nodes), QueueList(r.Queues))
 	},
 	QueueMinority: func(r Refusal) string {
 		return fmt.Sprintf("Most replicas of %s are offline (%s), so it accepts no messages and its replicas "+
 			"cannot be changed. The deployment continues without waiting for the queue.",
-			QueueList(r.Queues), joinWithAnd(r.Nodes))
+			QueueList(r.Queues), english.List(r.Nodes))
 	},
 	NodeFrozen: func(r Refusal) string {
 		return fmt.Sprintf("The Erlang VM of %s is frozen. Restart the node, which keeps its data: "+
-			"docker restart -t 0 %s", joinWithAnd(r.Nodes), strings.Join(r.containers(r.Nodes...), " "))
+			"docker restart -t 0 %s", english.List(r.Nodes), strings.Join(r.containers(r.Nodes...), " "))
 	},
 	NodeNotServing: func(r Refusal) string {
 		return fmt.Sprintf("%s is not serving clients as a member of the cluster. Run %s to see why.",
-			joinWithAnd(r.Nodes), r.warren("doctor"))
+			english.List(r.Nodes), r.warren("doctor"))
 	},
 	RaftSystemStopped: func(r Refusal) string {
 		if r.Cause == "" {
-			return fmt.Sprintf("%s is running without its queues. Run %s to see why.", joinWithAnd(r.Nodes),
+			return fmt.Sprintf("%s is running without its queues. Run %s to see why.", english.List(r.Nodes),
 				r.warren("doctor"))
 		}
 		return fmt.Sprintf("%s is running without its queues, and cannot be restarted because %s. Free some "+
-			"space, or repair the disk.", joinWithAnd(r.Nodes), r.Cause)
+			"space, or repair the disk.", english.List(r.Nodes), r.Cause)
 	},
 	EmptyVoter: func(r Refusal) string {
 		return fmt.Sprintf("%s must not be restarted: it has lost its data of %s, and the other replicas have "+
@@ -361,12 +362,12 @@ so a rolling restart cannot apply this change. Either
 	ReplicaBehind: func(r Refusal) string {
 		return fmt.Sprintf("A replica of %s is running on %s, but is not catching up or has not become a voter. "+
 			"Check the disk and the network, and look for the cause with %s. If the replica is stuck, restart "+
-			"its node, which keeps its data: docker restart %s", QueueList(r.Queues), joinWithAnd(r.Nodes),
+			"its node, which keeps its data: docker restart %s", QueueList(r.Queues), english.List(r.Nodes),
 			r.warren("logs"), r.containers(r.firstNode())[0])
 	},
 	ServicesStopped: func(r Refusal) string {
 		return fmt.Sprintf("On %s, %s %s not running. Look for the cause with %s, and fix it.",
-			joinWithAnd(r.Nodes), joinWithAnd(r.Services), plural(len(r.Services), "is", "are"), r.warren("logs"))
+			english.List(r.Nodes), english.List(r.Services), plural(len(r.Services), "is", "are"), r.warren("logs"))
 	},
 	QueuesUnknown: func(r Refusal) string {
 		return fmt.Sprintf("No node could list the queues. Run %s to see why.", r.warren("doctor"))
@@ -382,7 +383,7 @@ so a rolling restart cannot apply this change. Either
 	},
 	ReplicaOffline: func(r Refusal) string {
 		return fmt.Sprintf("No replica of %s is running on %s. Look for the cause with %s. The next deployment "+
-			"tries the repair again.", QueueList(r.Queues), joinWithAnd(r.Nodes), r.warren("logs"))
+			"tries the repair again.", QueueList(r.Queues), english.List(r.Nodes), r.warren("logs"))
 	},
 	ClassicQueueDown: func(r Refusal) string {
 		return fmt.Sprintf("The classic %s %s %s not running. Restart the node, which recovers the persistent "+
@@ -430,12 +431,7 @@ func (r Refusal) deleteCommands(options ...string) string {
 // commandLines formats commands on separate, indented lines. It shows at most maxListed commands, and
 // counts the rest.
 func commandLines(commands []string) string {
-	more := ""
-	if n := len(commands) - maxListed; n > 0 {
-		commands = commands[:maxListed]
-		more = fmt.Sprintf("\n  and %d more", n)
-	}
-	return "\n  " + strings.Join(commands, "\n  ") + more
+	return "\n  " + strings.Join(english.Truncate(commands, maxListed), "\n  ")
 }
 
 // command returns a rabbitmqctl command line that runs on a serving node.

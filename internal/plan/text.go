@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"warren/internal/english"
 	"warren/internal/terminal"
 	"warren/topology"
 )
@@ -140,7 +141,7 @@ func (a Action) String() string {
 	case DeleteUser:
 		return "delete user " + quoteIfNeeded(a.User) + ", which is no longer in the configuration"
 	case ChangeNodes:
-		return "change " + joinWithAnd(a.Nodes) + plural(len(a.Nodes), "", " together")
+		return "change " + english.List(a.Nodes) + plural(len(a.Nodes), "", " together")
 	case CancelReconcile:
 		return "stop the reconcile job of a previous deployment"
 	case ReconcileCluster:
@@ -161,15 +162,6 @@ func (id QueueID) String() string {
 // the node runs on. The node's container and volume are named after this part.
 func (n NodeName) Host() string { return topology.HostOfNode(string(n)) }
 
-// joinWithAnd formats items as an English list, such as "a, b and c".
-func joinWithAnd[T any](items []T) string {
-	words := stringsOf(items)
-	if n := len(words); n > 1 {
-		return strings.Join(words[:n-1], ", ") + " and " + words[n-1]
-	}
-	return strings.Join(words, "")
-}
-
 // maxListed is the maximum number of queues that a message names. A refusal can affect every queue in the
 // cluster.
 const maxListed = 10
@@ -177,18 +169,9 @@ const maxListed = 10
 // QueueList formats the names of up to maxListed queues, followed by the number of omitted queues.
 func QueueList(queues []QueueID) string {
 	if len(queues) <= maxListed {
-		return joinWithAnd(queues)
+		return english.List(queues)
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(stringsOf(queues[:maxListed]), ", "),
-		len(queues)-maxListed)
-}
-
-func stringsOf[T any](items []T) []string {
-	words := make([]string, len(items))
-	for i, item := range items {
-		words[i] = fmt.Sprint(item)
-	}
-	return words
+	return strings.Join(english.Truncate(queues, maxListed), ", ")
 }
 
 // plural returns singular if n is 1, and pluralForm otherwise.

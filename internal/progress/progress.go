@@ -11,8 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/docker/go-units"
-
+	"warren/internal/english"
 	"warren/internal/terminal"
 )
 
@@ -88,7 +87,7 @@ type byteCounter struct {
 func (c *byteCounter) Write(p []byte) (int, error) {
 	c.total += int64(len(p))
 	if time.Since(c.lastReport) > byteCountInterval {
-		c.report.Printf("%s: %s", c.activity, units.HumanSizeWithPrecision(float64(c.total), 3))
+		c.report.Printf("%s: %s", c.activity, english.Bytes(c.total))
 		c.lastReport = time.Now()
 	}
 	return len(p), nil

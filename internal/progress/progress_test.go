@@ -51,6 +51,6 @@ func TestCountBytesReportsTheTotalEveryFewSeconds(t *testing.T) {
 		}
 		// CountBytes reports a total at most every 5 s. The writes happen after 2, 4, 6 and 8 s, so only the
 		// third one is reported.
-		assert.Equal(t, "Copying rabbit1.\nCopying rabbit1: 3kB\n", out.String())
+		assert.Equal(t, "Copying rabbit1.\nCopying rabbit1: 2.9 KiB\n", out.String())
 	})
 }

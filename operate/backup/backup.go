@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"warren/internal/engine"
+	"warren/internal/english"
 	"warren/internal/observe"
 	"warren/internal/plan"
 	"warren/internal/progress"
@@ -264,13 +265,10 @@ const maxListedQueues = 20
 // formatQueues lists at most limit queues by name, followed by the number of remaining queues.
 func formatQueues(ids []plan.QueueID, limit int) string {
 	var names []string
-	for _, id := range ids[:min(limit, len(ids))] {
+	for _, id := range ids {
 		names = append(names, fmt.Sprintf("%q in %s", id.Name, terminal.Escape(id.VHost)))
 	}
-	if len(ids) > limit {
-		names = append(names, fmt.Sprintf("and %d more", len(ids)-limit))
-	}
-	return strings.Join(names, ", ")
+	return strings.Join(english.Truncate(names, limit), ", ")
 }
 
 // saveNode waits until a node can safely be stopped, stops RabbitMQ on it, and copies its volume. To stop

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	cerrdefs "github.com/containerd/errdefs"
-	"github.com/docker/go-units"
 
 	"warren/internal/engine"
+	"warren/internal/english"
 	"warren/internal/progress"
 	"warren/internal/tempnode"
 	"warren/topology"
@@ -169,13 +169,12 @@ func (a *Archive) checkCapacity(free int64, nodes []string, diskFreeLimit int64)
 	if free-diskFreeLimit >= neededBytes {
 		return nil
 	}
-	size := func(bytes int64) string { return units.HumanSizeWithPrecision(float64(bytes), 3) }
 	reserved := ""
 	if diskFreeLimit > 0 {
-		reserved = fmt.Sprintf(", and %s must stay free to avoid a disk alarm", size(diskFreeLimit))
+		reserved = fmt.Sprintf(", and %s must stay free to avoid a disk alarm", english.Bytes(diskFreeLimit))
 	}
 	return fmt.Errorf("has %s of free disk space, but unpacking the archive takes %s%s. Nothing was unpacked: "+
-		"free some space", size(free), size(neededBytes), reserved)
+		"free some space", english.Bytes(free), english.Bytes(neededBytes), reserved)
 }
 
 // checkClusterDiskSpace calls checkDiskSpace for each engine of a cluster that is being restored.

@@ -12,8 +12,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/docker/go-units"
-
+	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/topology"
 )
@@ -93,7 +92,7 @@ func (l *layout) acceptFile(h *tar.Header) error {
 		return fmt.Errorf("exceeds the limit of %d files outside the volumes", maxFiles)
 	case h.Size > maxFileBytes-l.fileBytes:
 		return fmt.Errorf("exceeds the limit of %s for the files outside the volumes",
-			units.BytesSize(maxFileBytes))
+			english.Bytes(maxFileBytes))
 	}
 	l.files = append(l.files, h.Name)
 	l.fileBytes += h.Size

@@ -278,7 +278,7 @@ func TestForgedArchivesAreRefused(t *testing.T) {
 
 	tooLarge := newForgery()
 	tooLarge.files = []tar.Header{{Name: "stack/a", Size: maxFileBytes}}
-	assert.ErrorContains(t, open(compress(tooLarge.tar(t))), "exceeds the limit of 96MiB")
+	assert.ErrorContains(t, open(compress(tooLarge.tar(t))), "exceeds the limit of 96.0 MiB")
 
 	tooManyFiles := newForgery()
 	for i := range maxFiles {
@@ -477,5 +477,5 @@ func TestAnArchiveMustFitOnTheDisk(t *testing.T) {
 	// Both volumes need 2 * (10 MiB + bootSpace), which is about 289 MB. diskFreeLimit is the disk_free_limit
 	// of the nodes that already run on the engine.
 	assert.ErrorContains(t, a.checkCapacity(free+bootSpace, a.Nodes, 0), "unpacking the archive takes 289MB")
-	assert.ErrorContains(t, a.checkCapacity(free, []string{"a"}, 2e6), "2MB must stay free")
+	assert.ErrorContains(t, a.checkCapacity(free, []string{"a"}, 2e6), "1.9 MiB must stay free")
 }

@@ -1,9 +1,7 @@
 package doctor
 
 import (
-	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"warren/topology"
@@ -25,18 +23,4 @@ func joinNodeNames[T ~string](names []T) string {
 // difference returns the elements of a that are not in b.
 func difference(a, b []string) []string {
 	return slices.DeleteFunc(slices.Clone(a), func(element string) bool { return slices.Contains(b, element) })
-}
-
-// FormatBytes formats a size in binary units, such as "1.5 KiB".
-func FormatBytes(n int64) string {
-	const unit = 1024
-	if n < unit {
-		return strconv.FormatInt(n, 10) + " B"
-	}
-	value, exponent := float64(n)/unit, 0
-	for value >= unit && exponent < len("KMGTPE")-1 {
-		value /= unit
-		exponent++
-	}
-	return fmt.Sprintf("%.1f %ciB", value, "KMGTPE"[exponent])
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/topology"
 )
@@ -153,10 +154,7 @@ func describeNextSteps(d plan.Decision) string {
 		}
 	}
 	const maxSteps = 3
-	if len(steps) > maxSteps {
-		steps = append(steps[:maxSteps:maxSteps], fmt.Sprintf("and %d more", len(steps)-maxSteps))
-	}
-	return strings.Join(steps, "; ")
+	return strings.Join(english.Truncate(steps, maxSteps), "; ")
 }
 
 // refusalTexts returns the distinct messages of the refusals that concern a node.

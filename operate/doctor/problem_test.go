@@ -498,13 +498,6 @@ func TestUnhealthyErrorListsOnlyFailures(t *testing.T) {
 	assert.EqualError(t, err, "the cluster is not healthy: rabbit2: container is exited")
 }
 
-func TestFormatBytes(t *testing.T) {
-	assert.Equal(t, "512 B", FormatBytes(512))
-	assert.Equal(t, "1.5 KiB", FormatBytes(1536))
-	assert.Equal(t, "14.1 GiB", FormatBytes(15165901209))
-	assert.Equal(t, "909.5 TiB", FormatBytes(1e15))
-}
-
 func TestSlightlyUnevenLeadersAreTolerated(t *testing.T) {
 	// An even share of 2002 queues among three nodes is 668. A node may lead that share, plus 20%, plus one
 	// queue, which is 802. The map gives the expected number of warnings for each number of queues led by one

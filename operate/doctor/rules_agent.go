@@ -139,7 +139,7 @@ func (n NodeStatus) crashes() bool {
 func (n NodeStatus) describeCrash() string {
 	return reportIf(n.Crash.OutOfMemory, "ran out of memory and was killed by the kernel; ") +
 		"Docker has restarted it " + english.Plural(n.Crash.Restarts, "time") +
-		reportIf(n.ContainerMemory > 0, "; its container may use %s of memory", FormatBytes(n.ContainerMemory)) +
+		reportIf(n.ContainerMemory > 0, "; its container may use %s of memory", english.Bytes(n.ContainerMemory)) +
 		"; before its last exit, it logged: " + n.Crash.Reason
 }
 

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/topology"
 	"warren/topology/monitoring"
@@ -46,8 +47,8 @@ var nodeWarnings = []rule[NodeStatus]{
 		kind: "memory-near-limit", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
 			return reportIf(!n.MemoryAlarm && Usage{n.MemoryUsed, n.MemoryLimit}.nearLimit(),
-				"uses %s of memory, and will block publishers at %s%s", FormatBytes(n.MemoryUsed),
-				FormatBytes(n.MemoryLimit), s.topMemory(n))
+				"uses %s of memory, and will block publishers at %s%s", english.Bytes(n.MemoryUsed),
+				english.Bytes(n.MemoryLimit), s.topMemory(n))
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			explanation := "When a node reaches its memory high watermark, it blocks publishers in the whole " +
@@ -64,7 +65,7 @@ var nodeWarnings = []rule[NodeStatus]{
 		check: func(s *Status, n NodeStatus) string {
 			return reportIf(!n.DiskAlarm && n.shortOfDisk(),
 				"has %s of free disk space, and will block publishers at %s%s",
-				FormatBytes(n.DiskFree), FormatBytes(n.DiskFreeLimit), s.topDisk(n))
+				english.Bytes(n.DiskFree), english.Bytes(n.DiskFreeLimit), s.topDisk(n))
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "When free disk space falls below the limit, the node blocks publishers in the whole " +

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"warren/internal/english"
 	"warren/internal/peer"
 	"warren/internal/plan"
 	"warren/operate/cluster"
@@ -339,7 +340,7 @@ var nodeRules = []rule[NodeStatus]{
 		check: func(s *Status, n NodeStatus) string {
 			return reportIf(n.MemoryAlarm,
 				"uses %s of memory and the limit is %s, so publishers are blocked in the whole cluster%s",
-				FormatBytes(n.MemoryUsed), FormatBytes(n.MemoryLimit), s.topMemory(n))
+				english.Bytes(n.MemoryUsed), english.Bytes(n.MemoryLimit), s.topMemory(n))
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			return monitoring.RunbookMemoryAlarm, append(memoryRelief(n),
@@ -352,7 +353,7 @@ var nodeRules = []rule[NodeStatus]{
 		check: func(s *Status, n NodeStatus) string {
 			return reportIf(n.DiskAlarm,
 				"has %s of free disk space and the minimum is %s, so publishers are blocked in the whole cluster%s",
-				FormatBytes(n.DiskFree), FormatBytes(n.DiskFreeLimit), s.topDisk(n))
+				english.Bytes(n.DiskFree), english.Bytes(n.DiskFreeLimit), s.topDisk(n))
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			return monitoring.RunbookDiskAlarm, append(diskRelief(n),

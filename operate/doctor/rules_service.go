@@ -335,7 +335,7 @@ var loadRules = []rule[queueLoad]{{
 			reportIf(q.Rejects && q.MaxLength >= 0 && length >= q.MaxLength, full,
 				english.Plural(length, "message"), q.MaxLength, note),
 			reportIf(q.Rejects && q.MaxBytes >= 0 && withAnotherMessage > q.MaxBytes, full,
-				FormatBytes(int64(q.ReadyBytes)), FormatBytes(int64(q.MaxBytes)), note),
+				english.Bytes(int64(q.ReadyBytes)), english.Bytes(int64(q.MaxBytes)), note),
 			reportIf(q.Blocking,
 				"was full, and rejects messages until it is down to 80%% of its limit: it has %s%s",
 				english.Plural(length, "message"), note))

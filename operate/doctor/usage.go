@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"warren/internal/english"
 )
 
 func (n NodeStatus) shortOfMemory() bool {
@@ -40,7 +42,7 @@ func (s *Status) topMemory(n NodeStatus) string {
 	for _, q := range s.service.inspections[n.Name].Sizes {
 		amounts[QueueName(q.QueueID)] = q.Memory
 	}
-	return largest("queues with the most memory", amounts, FormatBytes) + s.topUsersOn(n)
+	return largest("queues with the most memory", amounts, english.Bytes) + s.topUsersOn(n)
 }
 
 // topDisk names the queues and streams that use the most space on a node's disk.
@@ -49,7 +51,7 @@ func (s *Status) topDisk(n NodeStatus) string {
 	for _, q := range s.service.inspections[n.Name].Sizes {
 		amounts[QueueName(q.QueueID)] = q.Disk
 	}
-	return largest("largest queues and streams", amounts, FormatBytes)
+	return largest("largest queues and streams", amounts, english.Bytes)
 }
 
 // topUsersOn is like topUsers for the connections of one node.

@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/docker/go-units"
-
 	"warren/internal/engine"
+	"warren/internal/english"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/cluster"
@@ -174,8 +173,8 @@ func (d disk) checkCapacity(bytes int64) error {
 	}
 	if available := *d.Free - *d.Limit; available < bytes {
 		return fmt.Errorf("the messages need %s on the disk of %s, which has %s left before its disk alarm. "+
-			"Free some space first", units.BytesSize(float64(bytes)), name,
-			units.BytesSize(float64(max(available, 0))))
+			"Free some space first", english.Bytes(bytes), name,
+			english.Bytes(max(available, 0)))
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"warren/definitions"
 	"warren/definitions/live"
+	"warren/internal/english"
 	"warren/internal/progress"
 	"warren/internal/wait"
 	"warren/operate/cluster"
@@ -176,7 +177,7 @@ type refusalError struct {
 }
 
 func (e *refusalError) Error() string {
-	return e.heading + ":\n  " + strings.Join(truncateLines(e.reasons), "\n  ")
+	return e.heading + ":\n  " + strings.Join(english.Truncate(e.reasons, maxLines), "\n  ")
 }
 
 // refuse returns an error that lists the reasons under a heading, or nil if there are no reasons.
@@ -187,11 +188,5 @@ func refuse(heading string, reasons ...string) error {
 	return &refusalError{heading, reasons}
 }
 
-// truncateLines replaces the end of a long list with the number of omitted lines.
-func truncateLines(lines []string) []string {
-	const maxLines = 40
-	if len(lines) <= maxLines {
-		return lines
-	}
-	return append(slices.Clone(lines[:maxLines]), fmt.Sprintf("and %d more", len(lines)-maxLines))
-}
+// maxLines is the number of lines after which a list is truncated.
+const maxLines = 40

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"warren/definitions"
+	"warren/internal/english"
 	"warren/operate/messages"
 	"warren/topology"
 )
@@ -242,12 +243,9 @@ func bccChanges(queues map[definitions.ID]queue) []string {
 	}
 	slices.Sort(names)
 	const shown = 5
-	if len(names) > shown {
-		names = append(names[:shown], fmt.Sprintf("and %d more", len(names)-shown))
-	}
 	return []string{
 		bccChange, "the loss of BCC keys affects these queues, which have no dead-letter routing key: " +
-			strings.Join(names, ", "),
+			strings.Join(english.Truncate(names, shown), ", "),
 	}
 }
 

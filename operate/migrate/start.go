@@ -217,7 +217,7 @@ func (m *Migration) reconcile(ctx context.Context, snap snapshot) error {
 		linked = append(linked, from)
 		shovels = append(shovels, snap.shovel(name, from, m.oldURIs(from.VHost), stackURI(from.VHost), name))
 	}
-	for _, line := range truncateLines(report) {
+	for _, line := range english.Truncate(report, maxLines) {
 		m.Progress.Printf("%s", line)
 	}
 	// Add the shovels that empty the stack's catch-all queues, so that the messages in them reach their
@@ -337,7 +337,7 @@ func (m *Migration) reportNextSteps(status Status, reported map[definitions.ID]s
 			reported[id] = q.NextStep
 		}
 	}
-	for _, line := range truncateLines(lines) {
+	for _, line := range english.Truncate(lines, maxLines) {
 		m.Progress.Printf("%s", line)
 	}
 }

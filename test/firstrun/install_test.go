@@ -188,7 +188,7 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 	require.NoError(t, livestack.MountDisk(volumes, "100m"))
 	output := u.mustFail("warren up")
 	assert.Regexp(t, `host h2 cannot be reached at \S+ from host h1, port 25672`, output)
-	assert.Regexp(t, `host h3: \S+ has 0.1 GiB of free disk space`, output)
+	assert.Regexp(t, `host h3: \S+ has [\d.]+ MiB of free disk space`, output)
 	assert.NotContains(t, output, confirmationPrompt)
 	assertEmpty(t, lab)
 	setFirewall("-D")

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"warren/internal/atomicfile"
 	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/topology"
@@ -128,11 +129,7 @@ func (d nodeData) recordIdentity(id rabbitmq.Identity) error {
 	if err != nil {
 		return err
 	}
-	temporary := d.identityFile() + ".new"
-	if err := os.WriteFile(temporary, text, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(temporary, d.identityFile())
+	return atomicfile.Write(d.identityFile(), text, 0o600)
 }
 
 // setAside moves the data to a directory that RabbitMQ does not use, and returns that directory.

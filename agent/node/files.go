@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"syscall"
 
+	"warren/internal/atomicfile"
 	"warren/topology"
 )
 
@@ -167,17 +168,7 @@ func install(from, to string, owner account) error {
 	if err != nil {
 		return err
 	}
-	temporary := to + ".new"
-	if err := os.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if err := os.WriteFile(temporary, text, 0o400); err != nil {
-		return err
-	}
-	if err := os.Chown(temporary, owner.uid, owner.gid); err != nil {
-		return err
-	}
-	return os.Rename(temporary, to)
+	return atomicfile.WriteOwned(to, text, 0o400, owner.uid, owner.gid)
 }
 
 // DropPrivileges re-executes this program as the rabbitmq user, with the same arguments. It only returns if

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"time"
 
+	"warren/internal/atomicfile"
 	"warren/internal/observe"
 	"warren/internal/peer"
 	"warren/internal/plan"
@@ -112,11 +112,7 @@ func saveStatus(status JobStatus) error {
 	if err != nil {
 		return err
 	}
-	const temporary = topology.JobStatusPath + ".new"
-	if err := os.WriteFile(temporary, text, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(temporary, topology.JobStatusPath)
+	return atomicfile.Write(topology.JobStatusPath, text, 0o600)
 }
 
 // watchdog fires when a job has made no progress for stallTimeout.

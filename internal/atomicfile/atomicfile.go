@@ -114,6 +114,16 @@ func WriteNew(path string, content []byte, perm fs.FileMode) error {
 	return writePath(path, content, perm, (*File).commitNew)
 }
 
+// WriteOwned is like [Write], but sets the owner and the group of the file before it appears at path.
+func WriteOwned(path string, content []byte, perm fs.FileMode, uid, gid int) error {
+	return writePath(path, content, perm, func(file *File, name string) error {
+		if err := file.Chown(uid, gid); err != nil {
+			return err
+		}
+		return file.Commit(name)
+	})
+}
+
 // WriteIn is like [Write], for a name that is relative to root.
 func WriteIn(root *os.Root, name string, content []byte, perm fs.FileMode) error {
 	return write(root, name, content, perm, (*File).Commit)

@@ -62,8 +62,13 @@ func (p problem) key() string { return string(p.Kind) + ":" + p.ID }
 // confirmed reports whether the problem has lasted too long to be a part of normal operation.
 func (p problem) confirmed() bool { return p.Sightings >= requiredSightings[p.Kind] }
 
+// restartsByRa returns how often Ra itself has restarted a replica that crashes while it reads its log.
+func (p problem) restartsByRa() int { return p.Sightings - 1 }
+
 // isCrashLooping reports whether Ra's own restarts of a replica have used up the repair budget.
-func (p problem) isCrashLooping() bool { return p.Process != "" && p.Sightings > repairBudget }
+func (p problem) isCrashLooping() bool { return p.Process != "" && exhaustsBudget(p.restartsByRa()) }
+
+func exhaustsBudget(attempts int) bool { return attempts >= repairBudget }
 
 // needsNodeRestart reports whether the repair is a restart of the whole node.
 func (p problem) needsNodeRestart() bool { return p.Kind == peer.RaftSystemStopped || p.isHang() }
@@ -76,6 +81,8 @@ type situation struct {
 	Now      time.Time
 	Problems []problem
 	History  repairHistory
+	// HistoryError is set if the history cannot be read, so that the remaining budget is unknown.
+	HistoryError error
 	// Disabled is true if warren:autoRepair is false.
 	Disabled bool
 	// OutOfService is true if the node is stopping, or if someone has drained it or run `rabbitmqctl stop_app`.
@@ -116,9 +123,9 @@ func planRepairs(s situation) repairPlan {
 		attempts := s.History.recentAttempts(p.key(), s.Now)
 		p.Attempts = len(attempts)
 		if p.Process != "" {
-			p.Attempts = p.Sightings - 1 // These are Ra's own restarts.
+			p.Attempts = p.restartsByRa()
 		}
-		p.Exhausted = p.Attempts >= repairBudget
+		p.Exhausted = exhaustsBudget(p.Attempts)
 		p.Obstacle = s.obstacleTo(p)
 		plan.Problems = append(plan.Problems, p)
 		if p.Obstacle == "" && backoffHasPassed(attempts, s.Now) {
@@ -139,6 +146,8 @@ func (s situation) obstacleTo(p problem) string {
 		return peer.ObstacleRepairsOff
 	case s.OutOfService:
 		return "the node has been taken out of service"
+	case s.HistoryError != nil:
+		return "the history of repairs cannot be read: " + s.HistoryError.Error()
 	case s.InMinority && !p.needsNodeRestart():
 		return "the node is not connected to a majority of the cluster"
 	case s.Starved && !p.needsNodeRestart():

@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"testing"
@@ -199,4 +200,23 @@ func TestHazardsOutlastAGapInTheInspections(t *testing.T) {
 	assert.Equal(t, peer.Hazards{WithoutData: orders, RaftRestarting: true},
 		add(problem{Problem: peer.Problem{Kind: peer.RaftSystemStopped}, Restarting: true}))
 	assert.Zero(t, add())
+}
+
+func TestAnUnreadableHistoryDoesNotRenewTheBudget(t *testing.T) {
+	agent := &Agent{data: nodeData{volumePath: t.TempDir()}, log: slog.New(slog.DiscardHandler)}
+	path := agent.data.repairsFile()
+	require.NoError(t, os.WriteFile(path, []byte("{"), 0o600))
+	s := newSupervisor(agent)
+	due := func() []problem {
+		s.loadHistory()
+		problems := []problem{confirmedProblem(peer.ReplicaStopped)}
+		return planRepairs(situation{HistoryError: s.historyErr, Problems: problems}).Due
+	}
+	assert.Empty(t, due())
+
+	require.NoError(t, s.checkDisk())
+	assert.Empty(t, due(), "the test write must not replace the history")
+
+	require.NoError(t, os.Chtimes(path, time.Time{}, time.Now().Add(-repairWindow)))
+	assert.NotEmpty(t, due(), "all recorded attempts have expired")
 }

@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
+	"warren/internal/atomicfile"
 	"warren/internal/observe"
 	"warren/internal/peer"
 	"warren/internal/rabbitmq/erlang"
@@ -34,28 +36,46 @@ const (
 type supervisor struct {
 	*Agent
 	history repairHistory
+	// historyErr is set until the history has been read.
+	historyErr error
 	// failures maps the keys of current problems to the error of their last repair.
 	failures map[string]string
 	// obstacles maps the keys of current problems to the obstacle that was last logged.
 	obstacles map[string]string
-	// diskCheckedAt is the time of the last check by publishDiskError.
+	// diskErr is the result of the last check of the disk, which finished at diskCheckedAt.
+	diskErr       error
 	diskCheckedAt time.Time
 }
 
 // newSupervisor returns a supervisor that continues the history on the node's volume.
 func newSupervisor(a *Agent) *supervisor {
-	history, err := readRepairHistory(a.data.repairsFile())
-	if err != nil {
-		a.log.Warn("cannot read the history of repairs, and starting a new history", "error", err)
+	s := &supervisor{Agent: a}
+	s.loadHistory()
+	return s
+}
+
+// loadHistory reads the history. It only gives up on an unreadable file once all attempts in that file must
+// have expired, because a new history renews the budget.
+func (s *supervisor) loadHistory() {
+	s.history, s.historyErr = readRepairHistory(s.data.repairsFile())
+	s.store.setRepairs(s.history.Totals)
+	if s.historyErr == nil {
+		return
 	}
-	a.store.setRepairs(history.Totals)
-	return &supervisor{Agent: a, history: history}
+	info, err := os.Stat(s.data.repairsFile())
+	if err == nil && time.Since(info.ModTime()).Abs() >= repairWindow {
+		s.log.Warn("cannot read the history of repairs, and starting a new history", "error", s.historyErr)
+		s.historyErr = nil
+	}
 }
 
 // run repairs the node until ctx is done, or until the node must be restarted. In that case, it sends the
 // reason to restart.
 func (s *supervisor) run(ctx context.Context, restart chan<- peer.ProblemKind) {
 	for wait.Sleep(ctx, superviseInterval) == nil {
+		if s.historyErr != nil {
+			s.loadHistory()
+		}
 		s.publishDiskError()
 		due := s.decide(ctx)
 		if len(due) == 0 {
@@ -99,7 +119,7 @@ func (s *supervisor) decide(ctx context.Context) []problem {
 func (s *supervisor) observe(current *situation) {
 	health := s.healthState()
 	current.Now = time.Now()
-	current.History = s.history
+	current.History, current.HistoryError = s.history, s.historyErr
 	current.Disabled = os.Getenv(topology.AutoRepairVariable) == "false"
 	current.OutOfService = health.Stopping || health.Inspection.State == appDrained ||
 		health.Inspection.State == appStopped
@@ -116,7 +136,7 @@ func (s *supervisor) observe(current *situation) {
 // checkSafety fills in the parts of a situation that must be checked before the given repairs. It also logs
 // the diagnostics that a restart of the node would destroy.
 func (s *supervisor) checkSafety(ctx context.Context, current *situation, due []problem) {
-	current.DiskError = s.checkDisk()
+	current.DiskError = s.diskError(superviseInterval)
 	i := slices.IndexFunc(due, problem.needsNodeRestart)
 	if i < 0 || current.DiskError != nil {
 		return
@@ -142,13 +162,20 @@ func (s *supervisor) checkSafety(ctx context.Context, current *situation, due []
 // publishDiskError puts the result of checkDisk into the agent's status, so that a deployment follows the
 // same rule as the agent, even if the agent itself is not going to repair anything.
 func (s *supervisor) publishDiskError() {
-	switch health := s.healthState(); {
-	case len(health.Inspection.Problems) == 0 && health.RaftStoppedFor == 0:
+	if health := s.healthState(); len(health.Inspection.Problems) == 0 && health.RaftStoppedFor == 0 {
 		s.store.setDiskError(nil)
-	case time.Since(s.diskCheckedAt) >= diskCheckInterval:
-		s.store.setDiskError(s.checkDisk())
+		return
+	}
+	s.store.setDiskError(s.diskError(diskCheckInterval))
+}
+
+// diskError returns the result of checkDisk, and reuses a result that is more recent than maxAge.
+func (s *supervisor) diskError(maxAge time.Duration) error {
+	if time.Since(s.diskCheckedAt) >= maxAge {
+		s.diskErr = s.checkDisk()
 		s.diskCheckedAt = time.Now()
 	}
+	return s.diskErr
 }
 
 // checkDisk returns an error unless the node's disk has room for a recovery, and a file can be written and
@@ -157,10 +184,11 @@ func (s *supervisor) checkDisk() error {
 	if needed := s.data.spaceForRecovery(); s.data.freeDisk() < needed {
 		return fmt.Errorf("the disk has less than %d MiB free", needed>>20)
 	}
-	if err := s.history.write(s.data.repairsFile()); err != nil {
+	testFile := filepath.Join(s.data.volumePath, "warren-disk-check")
+	if err := atomicfile.Write(testFile, []byte("test"), 0o600); err != nil {
 		return fmt.Errorf("a test write to the disk has failed: %w", err)
 	}
-	return nil
+	return os.Remove(testFile)
 }
 
 // metadataRaftSystem is the Raft system that contains the metadata store.
@@ -170,18 +198,12 @@ const metadataRaftSystem = "coordination"
 // be consumed. Without the metadata store, the node's queues can be neither listed nor consumed, so a person
 // could only restart the node too.
 func (s *supervisor) checkLengthLimits(ctx context.Context, p problem) error {
-	queues, err := observe.QueuesOverLimit(ctx, s.rabbit.Evaluator(string(s.desired.Self)))
-	switch {
-	case err != nil && p.Name == metadataRaftSystem:
+	err := observe.CheckLengthLimits(ctx, s.rabbit.Evaluator(string(s.desired.Self)))
+	if errors.Is(err, observe.ErrLimitsUnchecked) && p.Name == metadataRaftSystem {
 		s.log.Warn("cannot check the length limits of classic queues without the metadata store", "error", err)
 		return nil
-	case err != nil:
-		return fmt.Errorf("the length limits of classic queues cannot be checked: %w", err)
-	case len(queues) > 0:
-		return observe.OverLimitError(queues)
-	default:
-		return nil
 	}
+	return err
 }
 
 // recordAttempts adds repairs to the history, the metrics and the log.

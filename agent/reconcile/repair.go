@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -106,12 +107,11 @@ type limitGuard struct {
 // Do implements [Actor].
 func (g limitGuard) Do(ctx context.Context, action plan.Action, state plan.State) error {
 	if node, _ := state.Node(action.Node); action.Verb == plan.RestartNode && node.QueuesStopped {
-		queues, err := observe.QueuesOverLimit(ctx, g.evaluator(string(node.Name)))
-		if err != nil {
+		err := observe.CheckLengthLimits(ctx, g.evaluator(string(node.Name)))
+		if errors.Is(err, observe.ErrLimitsUnchecked) {
 			g.log.Warn(observe.UncheckedLimitsWarning(node.Name.Host()), "error", err)
-		}
-		if len(queues) > 0 {
-			err := fmt.Errorf("%s was not restarted: %w", node.Name.Host(), observe.OverLimitError(queues))
+		} else if err != nil {
+			err = fmt.Errorf("%s was not restarted: %w", node.Name.Host(), err)
 			g.failJob(err)
 			return err
 		}

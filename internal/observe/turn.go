@@ -142,31 +142,38 @@ func (t Turn) checkLengthLimits(ctx context.Context, state plan.State) error {
 	if !mayBeRunning || state.QueuesKnown && !hasClassicQueue {
 		return nil
 	}
-	queues, err := QueuesOverLimit(ctx, t.Evaluate)
+	err := CheckLengthLimits(ctx, t.Evaluate)
+	if queues, ok := errors.AsType[OverLimitError](err); ok {
+		return wait.AtStage(len(queues), err)
+	}
 	if err != nil && (!node.Running() || node.QueuesStopped) {
 		// The node does not work, and has not responded to this query either. Only a restart can repair it.
 		t.Warn.Printf("%s", UncheckedLimitsWarning(t.Node.Host()))
 		return ctx.Err()
 	}
+	return err
+}
+
+// ErrLimitsUnchecked means that a node has not answered the query of [CheckLengthLimits].
+var ErrLimitsUnchecked = errors.New("the length limits of classic queues cannot be checked")
+
+// CheckLengthLimits returns an [OverLimitError] if classic queues would drop messages when a node restarts.
+// Any other error wraps [ErrLimitsUnchecked]. evaluate evaluates Erlang code on that node.
+func CheckLengthLimits(ctx context.Context, evaluate erlang.Evaluator) error {
+	var queues []plan.QueueID
+	err := wait.WithTimeout(ctx, lengthCheckTimeout, func(ctx context.Context) error {
+		return erlang.Node("queues_over_limit", nil).Run(ctx, evaluate, &queues)
+	})
 	if err != nil {
-		return fmt.Errorf("checking the length limits of classic queues: %w", err)
+		return fmt.Errorf("%w: %w", ErrLimitsUnchecked, err)
 	}
 	if len(queues) > 0 {
-		return wait.AtStage(len(queues), OverLimitError(queues))
+		return OverLimitError(queues)
 	}
 	return nil
 }
 
-// QueuesOverLimit returns the classic queues that would drop messages if a node restarted. evaluate evaluates
-// Erlang code on that node.
-func QueuesOverLimit(ctx context.Context, evaluate erlang.Evaluator) (queues []plan.QueueID, err error) {
-	err = wait.WithTimeout(ctx, lengthCheckTimeout, func(ctx context.Context) error {
-		return erlang.Node("queues_over_limit", nil).Run(ctx, evaluate, &queues)
-	})
-	return queues, err
-}
-
-// UncheckedLimitsWarning returns the warning for a node that is stopped although [QueuesOverLimit] failed.
+// UncheckedLimitsWarning returns the warning for a node that is stopped in spite of [ErrLimitsUnchecked].
 func UncheckedLimitsWarning(node string) string {
 	return "The classic queues on " + node + " could not be checked, because the node does not respond. A " +
 		"queue that is over its length limit will drop its oldest messages when the node starts."

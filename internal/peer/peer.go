@@ -46,7 +46,8 @@ type Status struct {
 	Node *Node `json:"node,omitempty"`
 }
 
-// Node describes a node as seen by its own agent.
+// Node describes a node as seen by its own agent. Agents of different versions exchange it during a rolling
+// restart, so its JSON keys must not change: without "data", for example, a node would appear to be empty.
 type Node struct {
 	Name string `json:"name"`
 	// HasData is true if the node's volume contains RabbitMQ data.

@@ -10,6 +10,9 @@ import (
 //
 // If the stack's nodes are split across several clusters, the state describes the cluster chosen by
 // [MainCluster].
+//
+// The JSON form is not shown to users. A deployment reads it from the running agents, which can be of an
+// earlier version, so renaming a key would hide a fact from the safety checks.
 type State struct {
 	// ClusterID is the permanent ID of the cluster. It is empty if no node is running as a member of a
 	// cluster.

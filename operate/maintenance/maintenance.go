@@ -250,13 +250,14 @@ func (m Maintenance) checkLengthLimits(ctx context.Context) error {
 			if state, err := m.Cluster.State(ctx, node.Container); err == nil && state != container.StateRunning {
 				return
 			}
-			queues, err := observe.QueuesOverLimit(ctx, m.Cluster.DockerOn(node.Host).Evaluator(node.Container))
+			err := observe.CheckLengthLimits(ctx, m.Cluster.DockerOn(node.Host).Evaluator(node.Container))
 			mu.Lock()
 			defer mu.Unlock()
-			if err != nil && ctx.Err() == nil {
+			if queues, ok := errors.AsType[observe.OverLimitError](err); ok {
+				overLimit = append(overLimit, queues...)
+			} else if err != nil && ctx.Err() == nil {
 				m.Progress.Printf("%s", observe.UncheckedLimitsWarning(node.Name))
 			}
-			overLimit = append(overLimit, queues...)
 		})
 	}
 	queries.Wait()

@@ -42,14 +42,7 @@ var (
 // checkLengthLimits returns an [observe.OverLimitError] if a node's classic queues would drop messages when
 // they are restarted.
 func checkLengthLimits(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	queues, err := observe.QueuesOverLimit(ctx, c.DockerOn(node.Host).Evaluator(node.Container))
-	if err != nil {
-		return fmt.Errorf("checking the length limits of the classic queues on %s: %w", node.Name, err)
-	}
-	if len(queues) > 0 {
-		return observe.OverLimitError(queues)
-	}
-	return nil
+	return observe.CheckLengthLimits(ctx, c.DockerOn(node.Host).Evaluator(node.Container))
 }
 
 // crashVHost stops the target's virtual host on a follower.

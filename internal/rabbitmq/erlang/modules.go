@@ -40,7 +40,12 @@ var (
 	quietLoginsSource string
 	//go:embed quick_shutdown.erl
 	shutdownSource string
+	//go:embed warren_process.erl
+	processSource string
 )
+
+// processModule returns the module with which the resident modules start their processes.
+func processModule() module { return module{"warren_process", processSource} }
 
 // Node returns a call of a function in warren_node.erl, which observes and changes nodes and replicas.
 func Node(function string, argument any) Call {
@@ -113,7 +118,9 @@ func ModulesScript(modulesJSON string) (string, error) {
 		if !known {
 			return "", fmt.Errorf("cannot start the unknown Erlang module %q", name)
 		}
-		calls = append(calls, Call{module: m, function: "start", argument: arguments[name]})
+		calls = append(calls, Call{
+			module: m, function: "start", argument: arguments[name], dependencies: []module{processModule()},
+		})
 	}
 	return StartupScript(calls...)
 }

@@ -15,29 +15,13 @@
 
 %% The time between two pulses, in milliseconds.
 -define(INTERVAL, 200).
-%% The delay before a crashed pulse process is restarted, in milliseconds.
--define(REST, 1000).
 -define(LOOPBACK, {127, 0, 0, 1}).
 %% The Raft systems that RabbitMQ starts. Each has a write-ahead log and a supervisor for its servers.
 -define(SYSTEMS, [coordination, quorum_queues]).
 
 %% start starts sending pulses to a UDP port.
 -spec start(inet:port_number()) -> pid().
-start(Port) ->
-    %% The process is not linked, so its exit cannot take another process down.
-    spawn(fun() ->
-        true = register(?MODULE, self()),
-        keep(Port)
-    end).
-
-keep(Port) ->
-    {Pulse, Monitor} = spawn_monitor(fun() -> pulse(Port) end),
-    receive
-        {'DOWN', Monitor, process, Pulse, Reason} ->
-            log(warning, "The node's pulse failed: ~tp", [Reason])
-    end,
-    timer:sleep(?REST),
-    keep(Port).
+start(Port) -> warren_process:start(?MODULE, fun() -> pulse(Port) end).
 
 pulse(Port) ->
     %% Pulses must continue even while the node is busy.
@@ -146,9 +130,6 @@ stopped_replicas() ->
 
 deregister_cleanup(_Registry) ->
     ok.
-
-log(Level, Format, Arguments) ->
-    logger:log(Level, Format, Arguments, #{domain => [rabbitmq]}).
 
 %% The module ignores most failures at run time, so the self-test checks every result that it relies on.
 self_test(_) ->

@@ -29,23 +29,11 @@
 %% start starts writing inspections to a file. The file stays open, so that a node that has run out of file
 %% descriptors can still report that.
 start(Path) ->
-    spawn(fun() -> supervise(Path) end),
-    ok.
-
-%% supervise runs the module's process, and restarts it unless it exits with the reason shutdown.
-supervise(Path) ->
-    {_, Ref} = spawn_monitor(fun() ->
-        true = register(?MODULE, self()),
+    warren_process:start(?MODULE, fun() ->
         {ok, File} = file:open(Path, [write, raw]),
         loop(File, new_cache())
     end),
-    receive
-        {'DOWN', Ref, _, _, shutdown} ->
-            ok;
-        {'DOWN', Ref, _, _, _} ->
-            timer:sleep(?INTERVAL),
-            supervise(Path)
-    end.
+    ok.
 
 loop(File, Cache) ->
     try

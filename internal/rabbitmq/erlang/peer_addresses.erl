@@ -23,24 +23,12 @@
 %% start starts caching the addresses of the given hosts, and of every node that this node learns about.
 -spec start([binary()]) -> pid().
 start(Hosts) ->
-    %% The process is not linked, so its exit cannot take another process down.
-    spawn(fun() -> supervise([binary_to_list(Host) || Host <- Hosts]) end).
-
-%% supervise runs the module's process, and restarts it whenever it exits. The host table outlives the process,
-%% so this node could otherwise never again connect to a node whose address has changed.
-supervise(Hosts) ->
-    {_, Ref} = spawn_monitor(fun() ->
-        true = register(?MODULE, self()),
+    %% The host table outlives the process. Unless the process is restarted, this node could never again
+    %% connect to a node whose address has changed.
+    warren_process:start(?MODULE, fun() ->
         ok = inet_db:set_lookup([file, native]),
-        loop(Hosts)
-    end),
-    receive
-        {'DOWN', Ref, process, _, Reason} ->
-            timer:sleep(?INTERVAL),
-            logger:warning("Restarting Warren's module ~ts, which has stopped: ~0tP", [?MODULE, Reason, 12],
-                #{domain => [rabbitmq]}),
-            supervise(Hosts)
-    end.
+        loop([binary_to_list(Host) || Host <- Hosts])
+    end).
 
 loop(Hosts) ->
     try

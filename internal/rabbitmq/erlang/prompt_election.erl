@@ -35,37 +35,18 @@
 -define(LOOKS, 30).
 %% The timeout for a member's response, in milliseconds.
 -define(PATIENCE, 5000).
-%% The pause before the module's process is restarted, in milliseconds.
--define(RESTART_DELAY, 1000).
 %% The groups that the whole cluster depends on: the metadata store and the stream coordinator.
 -define(SYSTEM_GROUPS, [rabbitmq_metadata, rabbit_stream_coordinator]).
 
 -spec start(null) -> pid().
-start(_) ->
-    %% The process is not linked, so its exit cannot take another process down.
-    spawn(fun() -> supervise([]) end).
+start(_) -> warren_process:start(?MODULE, fun() -> watch_nodes([]) end, fun() -> watch_nodes(nodes()) end).
 
-%% supervise runs the module's process, and restarts it unless it exits with the reason shutdown. An OTP
-%% supervisor would restart it without a pause, and would eventually give up.
-%%
 %% Back lists the nodes that may have come back while the process was not running. The groups of a node that
 %% went down during that time are left to Raft's timers.
-supervise(Back) ->
-    {_, Ref} = spawn_monitor(fun() ->
-        true = register(?MODULE, self()),
-        ok = net_kernel:monitor_nodes(true),
-        _ = [self() ! {nodeup, Node} || Node <- Back],
-        loop([], 0)
-    end),
-    receive
-        {'DOWN', Ref, process, _, shutdown} ->
-            ok;
-        {'DOWN', Ref, process, _, Reason} ->
-            timer:sleep(?RESTART_DELAY),
-            logger:warning("Restarting Warren's module ~ts, which has stopped: ~0tP", [?MODULE, Reason, 12],
-                #{domain => [rabbitmq]}),
-            supervise(nodes())
-    end.
+watch_nodes(Back) ->
+    ok = net_kernel:monitor_nodes(true),
+    _ = [self() ! {nodeup, Node} || Node <- Back],
+    loop([], 0).
 
 loop([{Rank, Group, Gone} | Waiting], Running) when Running < ?AT_ONCE ->
     spawn_monitor(fun() -> attend(Group, Gone, Rank, [], Rank * ?TURN, ?LOOKS) end),

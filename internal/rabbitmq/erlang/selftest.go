@@ -45,7 +45,8 @@ func testedModules() []testedModule {
 // Version identifies the Erlang code of this build. The result of a self-test is valid for that version only.
 func Version() string {
 	hash := crc32.NewIEEE()
-	fmt.Fprint(hash, module{source: loader}.checksum(), module{source: selfTestSource}.checksum())
+	fmt.Fprint(hash, module{source: loader}.checksum(), module{source: selfTestSource}.checksum(),
+		processModule().checksum())
 	for _, m := range testedModules() {
 		fmt.Fprint(hash, m.checksum())
 	}
@@ -64,6 +65,7 @@ func SelfTest(ctx context.Context, evaluate Evaluator, series topology.Series) (
 		return m.features[0] == topology.FeatureBackup && !series.HasBackups()
 	})
 	call := Call{module: module{"warren_self_test", selfTestSource}, function: "run"}
+	call.dependencies = []module{processModule()}
 	var names []string
 	for _, m := range tested {
 		call.dependencies = append(call.dependencies, m.module)

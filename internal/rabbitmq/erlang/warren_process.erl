@@ -1,0 +1,30 @@
+%% warren_process keeps the processes of Warren's other modules running. An OTP supervisor would restart them
+%% without a pause, and would eventually give up.
+-module(warren_process).
+
+-export([start/2, start/3]).
+
+%% The pause before a process is restarted, in milliseconds.
+-define(RESTART_DELAY, 1000).
+
+%% start calls Run in a process with the given name, and restarts that process unless it exits with the reason
+%% shutdown. The process is not linked, so its exit cannot take another process down.
+start(Name, Run) -> start(Name, Run, Run).
+
+%% After a restart, the process calls Rerun instead of Run.
+start(Name, Run, Rerun) -> spawn(fun() -> supervise(Name, Run, Rerun) end).
+
+supervise(Name, Run, Rerun) ->
+    {_, Ref} = spawn_monitor(fun() ->
+        true = register(Name, self()),
+        Run()
+    end),
+    receive
+        {'DOWN', Ref, process, _, shutdown} ->
+            ok;
+        {'DOWN', Ref, process, _, Reason} ->
+            timer:sleep(?RESTART_DELAY),
+            logger:warning("Restarting Warren's module ~ts, which has stopped: ~0tP", [Name, Reason, 12],
+                #{domain => [rabbitmq]}),
+            supervise(Name, Rerun, Rerun)
+    end.

@@ -81,8 +81,6 @@ const (
 	// exists only if there are such nodes.
 	ReachPath = TLSPath + "/reach.json"
 
-	// HAProxyConfDir is the directory that contains HAProxy's configuration.
-	HAProxyConfDir = "/usr/local/etc/haproxy"
 
 	// LoadBalancerPath is the mount point of the volume that HAProxy shares with the container that installs
 	// its configuration.

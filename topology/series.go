@@ -59,15 +59,6 @@ func (s Series) Compare(other Series) int {
 
 func (s Series) atLeast(major, minor int) bool { return s.Compare(Series{major, minor}) >= 0 }
 
-// SeriesRange is the range of series from Since (inclusive) to Until (exclusive). A zero bound leaves that
-// end of the range open.
-type SeriesRange struct{ Since, Until Series }
-
-// Includes reports whether a series is in the range.
-func (r SeriesRange) Includes(s Series) bool {
-	return s.Compare(r.Since) >= 0 && (r.Until == Series{} || s.Compare(r.Until) < 0)
-}
-
 // NewClustersUseKhepri reports whether a new cluster stores its metadata in Khepri. Khepri is the default
 // since 4.2, and the only store since 4.3.
 func (s Series) NewClustersUseKhepri() bool { return s.atLeast(4, 2) }

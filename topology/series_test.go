@@ -44,23 +44,28 @@ func TestSeriesAreOrderedByNumbersNotText(t *testing.T) {
 }
 
 func TestCapabilities(t *testing.T) {
+	since := func(major, minor int) func(Series) bool {
+		return func(s Series) bool { return s.Compare(Series{major, minor}) >= 0 }
+	}
+	until := func(major, minor int) func(Series) bool {
+		return func(s Series) bool { return s.Compare(Series{major, minor}) < 0 }
+	}
 	allSeries := []Series{{3, 10}, {3, 12}, {3, 13}, {4, 0}, {4, 1}, {4, 2}, {4, 3}, {5, 0}}
 	for name, capability := range map[string]struct {
-		// has must return true for the series that are in the range, and false for all others.
 		has  func(Series) bool
-		when SeriesRange
+		want func(Series) bool
 	}{
-		"RAM nodes":             {Series.HasRAMNodes, SeriesRange{Until: Series{4, 2}}},
-		"partition handling":    {Series.HasPartitionHandling, SeriesRange{Until: Series{4, 3}}},
-		"queue master locator":  {Series.HasQueueMasterLocator, SeriesRange{Until: Series{4, 0}}},
-		"deprecated features":   {Series.HasDeprecatedFeatures, SeriesRange{Since: Series{3, 13}}},
-		"coordinated formation": {Series.CoordinatesFormation, SeriesRange{Since: Series{3, 13}}},
-		"Khepri":                {Series.NewClustersUseKhepri, SeriesRange{Since: Series{4, 2}}},
-		"predeclared queues":    {Series.HasPredeclaredQueues, SeriesRange{Since: Series{4, 0}}},
-		"dropped returns":       {Series.DropsReturnedMessages, SeriesRange{Until: Series{4, 3}}},
+		"RAM nodes":             {Series.HasRAMNodes, until(4, 2)},
+		"partition handling":    {Series.HasPartitionHandling, until(4, 3)},
+		"queue master locator":  {Series.HasQueueMasterLocator, until(4, 0)},
+		"deprecated features":   {Series.HasDeprecatedFeatures, since(3, 13)},
+		"coordinated formation": {Series.CoordinatesFormation, since(3, 13)},
+		"Khepri":                {Series.NewClustersUseKhepri, since(4, 2)},
+		"predeclared queues":    {Series.HasPredeclaredQueues, since(4, 0)},
+		"dropped returns":       {Series.DropsReturnedMessages, until(4, 3)},
 	} {
 		for _, series := range allSeries {
-			want := capability.when.Includes(series)
+			want := capability.want(series)
 			assert.Equal(t, want, capability.has(series), "%s in %s", name, series)
 		}
 	}

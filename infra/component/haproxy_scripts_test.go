@@ -66,7 +66,7 @@ func newSandbox(t *testing.T) sandbox {
 func (s sandbox) startScript(script string) *exec.Cmd {
 	s.t.Helper()
 	for from, to := range map[string]string{
-		VolumePath: "var", topology.HAProxyConfDir: "conf", "/run/warren-seen.cfg": "run/seen.cfg",
+		VolumePath: "var", "/usr/local/etc/haproxy": "conf", "/run/warren-seen.cfg": "run/seen.cfg",
 		topology.UploadPath: "etc",
 	} {
 		script = strings.ReplaceAll(script, from, filepath.Join(s.dir, to))

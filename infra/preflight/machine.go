@@ -3,7 +3,6 @@ package preflight
 import (
 	"context"
 	"fmt"
-	"io/fs"
 	"slices"
 	"sync"
 	"syscall"

@@ -103,7 +103,7 @@ func TestPreflightDisk(t *testing.T) {
 	// creates.
 	inaccessible := &enginetest.Fake{Local: true, DataRoot: "/absent",
 		Logs: map[string]string{"created": "1 4096"}}
-	assert.ErrorContains(t, runPreflight(t, inaccessible, config), "has 0.0 GiB of free disk space")
+	assert.ErrorContains(t, runPreflight(t, inaccessible, config), "has 4.0 KiB of free disk space")
 }
 
 func TestPreflightPorts(t *testing.T) {

@@ -176,7 +176,8 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 		return fmt.Sprintf("%s cannot leave the cluster: no majority is running, so Warren cannot check which "+
 			"data exists only on %s. Put %[3]s back into warren:nodes and run `pulumi up`. Remove %[3]s again when "+
 			"the cluster is running.",
-			english.List(r.Nodes), plural(len(r.Nodes), "this node", "these nodes"), plural(len(r.Nodes), "it", "them"))
+			english.List(r.Nodes), plural(len(r.Nodes), "this node", "these nodes"),
+			plural(len(r.Nodes), "it", "them"))
 	},
 	LastMnesiaNode: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot be the last node of this cluster. With the Mnesia metadata store, a node "+

@@ -476,6 +476,6 @@ func TestAnArchiveMustFitOnTheDisk(t *testing.T) {
 	assert.NoError(t, a.checkCapacity(free, []string{"a"}, 0))
 	// Both volumes need 2 * (10 MiB + bootSpace), which is about 289 MB. diskFreeLimit is the disk_free_limit
 	// of the nodes that already run on the engine.
-	assert.ErrorContains(t, a.checkCapacity(free+bootSpace, a.Nodes, 0), "unpacking the archive takes 289MB")
+	assert.ErrorContains(t, a.checkCapacity(free+bootSpace, a.Nodes, 0), "unpacking the archive takes 276.0 MiB")
 	assert.ErrorContains(t, a.checkCapacity(free, []string{"a"}, 2e6), "1.9 MiB must stay free")
 }

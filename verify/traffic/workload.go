@@ -19,8 +19,8 @@ type Workload struct {
 	Description string
 	// Queue is the template for the queue. Its Name is empty.
 	Queue Queue
-	// SupportedSeries is the range of RabbitMQ release series that support the workload.
-	SupportedSeries topology.SeriesRange
+	// MinSeries is the oldest release series of RabbitMQ that supports the workload. It is zero if all do.
+	MinSeries topology.Series
 
 	// FailOnce makes the consumers fail the first delivery of each message.
 	FailOnce bool
@@ -71,7 +71,7 @@ func Workloads() []Workload {
 			Name:        "priorities",
 			Description: fmt.Sprintf("One in %d messages has a priority.", urgentEvery),
 			Queue:       quorum, Priorities: true,
-			SupportedSeries: topology.SeriesRange{Since: topology.Series{Major: 4, Minor: 0}},
+			MinSeries: topology.Series{Major: 4, Minor: 0},
 		},
 		{
 			Name: "delayed-retry",
@@ -82,8 +82,8 @@ func Workloads() []Workload {
 				"x-delayed-retry-min":  checker.RetryDelay.Milliseconds(),
 				"x-delayed-retry-max":  checker.RetryDelay.Milliseconds(),
 			}},
-			SupportedSeries: topology.SeriesRange{Since: topology.Series{Major: 4, Minor: 3}},
-			FailOnce:        true,
+			MinSeries: topology.Series{Major: 4, Minor: 3},
+			FailOnce:  true,
 		},
 		{
 			Name:        "hanging-consumers",
@@ -153,8 +153,8 @@ func (w Workload) CheckSupported(series string) error {
 	if err != nil {
 		return fmt.Errorf("workload %s: %w", w.Name, err)
 	}
-	if !w.SupportedSeries.Includes(s) {
-		return fmt.Errorf("workload %s needs RabbitMQ %s, and this is %s", w.Name, w.SupportedSeries.Since, s)
+	if s.Compare(w.MinSeries) < 0 {
+		return fmt.Errorf("workload %s needs RabbitMQ %s, and this is %s", w.Name, w.MinSeries, s)
 	}
 	return nil
 }

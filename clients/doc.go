@@ -8,6 +8,8 @@
 //
 // These guarantees hold through node failures, network partitions, load balancer restarts and memory alarms.
 //
+// This package is part of Warren's supported API (see docs/go-api.md).
+//
 // # Getting started
 //
 // [NewProducer] and [NewConsumer] create a producer or a consumer with a dedicated connection. [NewClient]

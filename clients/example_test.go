@@ -239,3 +239,17 @@ func ExampleConsumer_Run() {
 		fmt.Println(err)
 	}
 }
+
+// A message that RabbitMQ would not accept fails without being sent.
+func ExampleProducer_Publish_invalidMessage() {
+	producer, err := clients.NewProducer([]string{"amqp://app:secret@rabbit1:5672/"})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer producer.Close(context.Background())
+
+	err = producer.Publish(context.Background(), clients.Message{RoutingKey: "orders", Expiration: "tomorrow"})
+	fmt.Println(errors.Is(err, clients.ErrInvalidMessage))
+	// Output: true
+}

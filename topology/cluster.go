@@ -5,6 +5,9 @@
 // Package stackconfig builds a [Cluster] from a stack's configuration, and package render generates its
 // configuration files. The packages under infra turn a Cluster into Pulumi resources. Everything that runs
 // after `pulumi up` reads the stack's [Outputs].
+//
+// [Config], [Secrets] and [Outputs], the types and constants for their fields, and [OfficialImage] are part
+// of Warren's supported API (see docs/go-api.md). The rest of this package may change in any release.
 package topology
 
 import (

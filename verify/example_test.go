@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"warren/operate/cluster"
+	"warren/topology"
 	"warren/verify"
 	"warren/verify/fault"
 )
@@ -62,4 +63,16 @@ func Example_ownFault() {
 	if err != nil {
 		log.Fatal(err)
 	}
+}
+
+// List the faults that a run with the default options injects into a stack on one machine.
+func ExampleOptions_SelectedFaults() {
+	var opts verify.Options
+	for _, f := range opts.SelectedFaults(topology.Outputs{}) {
+		fmt.Println(f.Name)
+	}
+	// Unordered output:
+	// follower-stopped
+	// leader-killed
+	// leader-partitioned
 }

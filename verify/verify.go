@@ -6,6 +6,8 @@
 // and access to the stack's Docker engines. Package verifytest runs each fault as a Go subtest.
 //
 // The faults disrupt every client of the cluster, so a protected stack is refused.
+//
+// This package is part of Warren's supported API (see docs/go-api.md).
 package verify
 
 import (

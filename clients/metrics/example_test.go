@@ -2,6 +2,7 @@ package metrics_test
 
 import (
 	"context"
+	"fmt"
 	"log"
 	"net/http"
 
@@ -33,4 +34,21 @@ func Example() {
 	m.AddConsumer("orders", consumer)
 	http.Handle("GET /metrics", promhttp.Handler())
 	log.Fatal(http.ListenAndServe(":9100", nil))
+}
+
+// A hook of your own can call the collector's hook, for example to combine metrics with logging or tracing.
+func ExampleCollector_TimeConfirms() {
+	m := metrics.NewCollector()
+	hook := func(ctx context.Context, message *clients.Message) func(error) {
+		done := m.TimeConfirms(ctx, message)
+		return func(err error) {
+			done(err)
+			fmt.Println(message.ID, "confirmed:", err == nil)
+		}
+	}
+
+	// With clients.WithPublishHook(hook), a producer makes these calls for each message.
+	done := hook(context.Background(), &clients.Message{ID: "order-1"})
+	done(nil)
+	// Output: order-1 confirmed: true
 }

@@ -18,4 +18,6 @@
 //
 // In the first deployment, all nodes start at once. Later changes are applied with a rolling restart, as
 // described in docs/architecture.md.
+//
+// Apart from [ParseArgs], this package is part of Warren's supported API (see docs/go-api.md).
 package component

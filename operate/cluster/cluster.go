@@ -1,5 +1,8 @@
 // Package cluster provides access to a running cluster. It uses the same interfaces as an operator would:
 // the Docker Engine API, the RabbitMQ management API, and the HAProxy statistics.
+//
+// [Open] and the methods of [Cluster] that use no type from an internal package are part of Warren's
+// supported API (see docs/go-api.md). The rest of this package may change in any release.
 package cluster
 
 import (

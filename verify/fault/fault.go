@@ -5,6 +5,9 @@
 // Each [Fault] is defined as a single value in faults.go. Both injecting and healing check that they have
 // taken effect, so a partition that blocks no traffic is an error rather than a passed test. [Leftovers]
 // finds the faults that a killed process left behind, and [HealAll] heals them.
+//
+// [Fault], [Injector], [Target], [Injection], [Find], [Inject], [ExpectWithin] and [CheckRoutedAround] are
+// part of Warren's supported API (see docs/go-api.md). The rest of this package may change in any release.
 package fault
 
 import (

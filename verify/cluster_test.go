@@ -91,7 +91,7 @@ func TestCanceledRunHealsAndUnlocks(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	partition := fault.Fault{
-		Name: "interrupted", Inject: faultsNamed(t, "leader-isolated")[0].Inject,
+		Name: "interrupted", Inject: faultsNamed(t, "leader-partitioned")[0].Inject,
 		Check: func(context.Context, *cluster.Cluster, *fault.Injection) error {
 			// The run is canceled as soon as this rival reports that it has to wait for the lock.
 			err := c.DisruptionLock().Acquire(ctx, "a rival", func(string) { cancel() })

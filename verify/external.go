@@ -41,14 +41,14 @@ func RunExternal(
 		}
 		defer c.Close()
 	}
-	rig, err := opts.newRemoteRig(outputs)
+	env, err := opts.newExternalEnv(outputs)
 	if err != nil {
 		return report.Run{}, err
 	}
 
-	runner := scenario.Runner{Rig: rig, Limits: scenario.DefaultLimits()}
+	runner := scenario.Runner{Env: env, Limits: scenario.DefaultLimits()}
 	runner.Limits.Drain = opts.DrainTimeout
-	suite := opts.withPrinter(scenario.Suite{Runner: runner, Run: rig.Run(), Dir: opts.ReportDir}, 1)
+	suite := opts.withPrinter(scenario.Suite{Runner: runner, Run: env.Run(), Dir: opts.ReportDir}, 1)
 	f := scenario.CommandFault(commands.Inject, commands.Heal, opts.Progress)
 	scenarios := []scenario.Scenario{scenario.Single(f, max(opts.Duration, minCommandHold))}
 	run, err := suite.RunAll(ctx, slices.Values(scenarios))
@@ -70,22 +70,22 @@ func validateExternal(commands Commands, opts Options) error {
 	return errors.Join(errs...)
 }
 
-// newRemoteRig returns the traffic that the options describe, for a cluster that is only reached over AMQP.
-func (o Options) newRemoteRig(outputs topology.Outputs) (rig scenario.RemoteRig, err error) {
+// newExternalEnv returns the traffic that the options describe, for a cluster that is only reached over AMQP.
+func (o Options) newExternalEnv(outputs topology.Outputs) (env scenario.ExternalEnv, err error) {
 	if len(outputs.AMQPURLs) == 0 {
-		return rig, errors.New("the outputs have no amqpUrls: add one URL for each node")
+		return env, errors.New("the outputs have no amqpUrls: add one URL for each node")
 	}
-	rig = scenario.RemoteRig{URIs: outputs.AMQPURLs, Rate: o.Rate, Size: o.Size}
-	rig.Workload, err = o.workload()
+	env = scenario.ExternalEnv{URIs: outputs.AMQPURLs, Rate: o.Rate, Size: o.Size}
+	env.Workload, err = o.workload()
 	if err != nil {
-		return rig, err
+		return env, err
 	}
-	rig.TLS, err = outputs.TLSConfig()
+	env.TLS, err = outputs.TLSConfig()
 	if err != nil {
-		return rig, err
+		return env, err
 	}
-	if err := rig.Validate(); err != nil {
-		return rig, err
+	if err := env.Validate(); err != nil {
+		return env, err
 	}
-	return rig, rig.Available()
+	return env, env.Available()
 }

@@ -51,23 +51,23 @@ func (o Options) SelectedFaults(outputs topology.Outputs) []fault.Fault {
 }
 
 // prepareScenarios returns the scenarios that the options select, after it has obtained their images.
-func (o Options) prepareScenarios(ctx context.Context, rig scenario.ClusterRig) ([]scenario.Scenario, error) {
-	faults := o.SelectedFaults(rig.Cluster.Outputs())
-	if err := o.begin(ctx, rig.Cluster, faults, o.estimate(faults)); err != nil {
+func (o Options) prepareScenarios(ctx context.Context, env scenario.StackEnv) ([]scenario.Scenario, error) {
+	faults := o.SelectedFaults(env.Cluster.Outputs())
+	if err := o.begin(ctx, env.Cluster, faults, o.estimate(faults)); err != nil {
 		return nil, err
 	}
 	if o.Overlap != nil {
-		s, err := scenario.Overlapping(ctx, rig, *o.Overlap, o.Duration, o.Seed)
+		s, err := scenario.Overlapping(ctx, env, *o.Overlap, o.Duration, o.Seed)
 		return []scenario.Scenario{s}, err
 	}
 
-	available, err := scenario.AvailableFaults(rig.Cluster, faults)
+	available, err := scenario.AvailableFaults(env.Cluster, faults)
 	for _, f := range available {
-		if !rig.Supports(f) {
+		if !env.Supports(f) {
 			err = errors.Join(err, fmt.Errorf("%s: needs a workload with a quorum queue", f.Name))
 		}
 	}
-	available = slices.DeleteFunc(available, func(f fault.Fault) bool { return !rig.Supports(f) })
+	available = slices.DeleteFunc(available, func(f fault.Fault) bool { return !env.Supports(f) })
 	switch {
 	case errors.Is(err, fault.ErrAvailabilityUnknown):
 		return nil, err

@@ -61,7 +61,7 @@ func prepareCluster(ctx context.Context, c *cluster.Cluster, log progress.Func) 
 	for _, leftover := range leftovers {
 		log.Printf("  %s", leftover)
 	}
-	if err := scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal); err != nil {
+	if err := scenario.Heal(ctx, scenario.StackEnv{Cluster: c}, scenario.DefaultLimits().Heal); err != nil {
 		return fmt.Errorf("healing the faults that an earlier run left behind: %w", err)
 	}
 	return checkOutputsAreCurrent(ctx, c)

@@ -56,16 +56,16 @@ func Run(ctx context.Context, outputs topology.Outputs, opts Options) (report.Ru
 	}
 	defer c.Close()
 
-	rig, suite, err := opts.newSuite(c)
+	env, suite, err := opts.newSuite(c)
 	if err != nil {
 		return report.Run{}, err
 	}
-	scenarios, err := opts.prepareScenarios(ctx, rig)
+	scenarios, err := opts.prepareScenarios(ctx, env)
 	if err != nil {
 		return report.Run{}, err
 	}
 	if opts.Speed == (history.Speed{}) {
-		scenarios = scenario.WithCalibration(scenarios, rig.Traffic.Workload.Name)
+		scenarios = scenario.WithCalibration(scenarios, env.Traffic.Workload.Name)
 	}
 	run, err := opts.withPrinter(suite, len(scenarios)).RunAll(ctx, slices.Values(scenarios))
 	return run, conclude(ctx, run, err)
@@ -88,7 +88,7 @@ func Soak(
 	}
 	defer c.Close()
 
-	rig, suite, err := opts.newSuite(c)
+	env, suite, err := opts.newSuite(c)
 	if err != nil {
 		return report.Run{}, err
 	}
@@ -97,11 +97,11 @@ func Soak(
 		return report.Run{}, err
 	}
 	config := scenario.SoakConfig{
-		Rig: rig, Suite: opts.withPrinter(suite, 0),
+		Env: env, Suite: opts.withPrinter(suite, 0),
 		Duration: total, Round: opts.Duration, Seed: opts.Seed, MaxImpaired: *opts.Overlap,
 	}
 	if opts.Workload != "" {
-		config.Workloads = []traffic.Workload{rig.Traffic.Workload}
+		config.Workloads = []traffic.Workload{env.Traffic.Workload}
 	}
 	run, err := scenario.Soak(ctx, config)
 	return run, conclude(ctx, run, err)
@@ -136,19 +136,19 @@ func conclude(ctx context.Context, run report.Run, err error) error {
 }
 
 // newSuite returns the queues and the traffic that the options describe, and a suite that uses them.
-func (o Options) newSuite(c *cluster.Cluster) (rig scenario.ClusterRig, suite scenario.Suite, err error) {
+func (o Options) newSuite(c *cluster.Cluster) (env scenario.StackEnv, suite scenario.Suite, err error) {
 	workload, err := o.workload()
 	if err != nil {
-		return rig, suite, err
+		return env, suite, err
 	}
 	if err := workload.CheckSupported(c.Outputs().RabbitMQSeries); err != nil {
-		return rig, suite, err
+		return env, suite, err
 	}
 	config := traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: o.Rate, Size: o.Size}
-	rig = scenario.ClusterRig{Cluster: c, Traffic: config}.WithWorkload(workload)
+	env = scenario.StackEnv{Cluster: c, Traffic: config}.WithWorkload(workload)
 
 	runner := scenario.Runner{
-		Cluster: c, Rig: rig, Limits: rig.Limits(), Speed: o.Speed, RequireAlerts: o.Alerts,
+		Cluster: c, Env: env, Limits: env.Limits(), Speed: o.Speed, RequireAlerts: o.Alerts,
 	}
 	runner.Limits.Drain = o.DrainTimeout
 	client, err := prometheus.NewClient(c.Outputs())
@@ -156,10 +156,10 @@ func (o Options) newSuite(c *cluster.Cluster) (rig scenario.ClusterRig, suite sc
 	case err == nil:
 		runner.Alerts = scenario.AlertsFrom(client, c.Stack())
 	case o.Alerts:
-		return rig, suite, fmt.Errorf("the alerts cannot be checked: %w", err)
+		return env, suite, fmt.Errorf("the alerts cannot be checked: %w", err)
 	}
-	run := scenario.NewRun(rig, o.Seed)
+	run := scenario.NewRun(env, o.Seed)
 	run.Speed = o.Speed
-	suite = scenario.Suite{Runner: runner, Run: run, Dir: o.ReportDir, Before: rig.Sweep, Shrink: o.Shrink}
-	return rig, suite, nil
+	suite = scenario.Suite{Runner: runner, Run: run, Dir: o.ReportDir, Before: env.Sweep, Shrink: o.Shrink}
+	return env, suite, nil
 }

@@ -34,8 +34,8 @@ func faultsNamed(t *testing.T, names ...string) []fault.Fault {
 func scenariosOn(t *testing.T, engine *enginetest.Fake, opts Options) ([]scenario.Scenario, error) {
 	t.Helper()
 	engine.Start(t)
-	rig := scenario.ClusterRig{Cluster: enginetest.Open(t, topology.Config{})}
-	return opts.withDefaults().prepareScenarios(t.Context(), rig)
+	env := scenario.StackEnv{Cluster: enginetest.Open(t, topology.Config{})}
+	return opts.withDefaults().prepareScenarios(t.Context(), env)
 }
 
 func engineWithoutImages() *enginetest.Fake {
@@ -46,11 +46,11 @@ func TestSelectedFaults(t *testing.T) {
 	names := func(opts Options, hosts int) []string {
 		return fault.Names(opts.SelectedFaults(topology.Outputs{Hosts: make([]topology.Host, hosts)}))
 	}
-	assert.Equal(t, []string{"follower-stopped", "leader-killed", "leader-isolated"}, names(Options{}, 0))
-	assert.Equal(t, []string{"follower-stopped", "leader-killed", "host-isolated"}, names(Options{}, 3))
+	assert.Equal(t, []string{"follower-stopped", "leader-killed", "leader-partitioned"}, names(Options{}, 0))
+	assert.Equal(t, []string{"follower-stopped", "leader-killed", "host-partitioned"}, names(Options{}, 3))
 	assert.Equal(t, fault.Names(fault.Standard()), names(Options{Set: All}, 0))
-	assert.Contains(t, names(Options{Set: All}, 3), "host-lost")
-	assert.Contains(t, names(Options{Alerts: true}, 0), history.Nothing)
+	assert.Contains(t, names(Options{Set: All}, 3), "host-power-lost")
+	assert.Contains(t, names(Options{Alerts: true}, 0), history.NoFault)
 	assert.Equal(t, fault.Names(fault.Standard()), names(Options{Alerts: true, Random: 3}, 0))
 	for _, f := range faultsNamed(t, append(names(Options{}, 0), names(Options{}, 3)...)...) {
 		assert.NotNil(t, f.Check, "%s must check the load balancer", f.Name)
@@ -126,7 +126,7 @@ func TestFailedImageBuildEndsTheRun(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "docker"), []byte("#!/bin/sh\nexit 1\n"), 0o755))
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-	_, err := scenariosOn(t, engineWithoutImages(), Options{Faults: faultsNamed(t, "clock-jumped")})
+	_, err := scenariosOn(t, engineWithoutImages(), Options{Faults: faultsNamed(t, "clock-skewed")})
 	require.ErrorContains(t, err, "getting "+topology.ClockToolsImage)
 	assert.ErrorContains(t, err, "Docker engine", "the error must contain the script's explanation")
 }

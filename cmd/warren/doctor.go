@@ -112,7 +112,7 @@ func healLeftoverFaults(ctx context.Context, c *cluster.Cluster, out io.Writer) 
 	stopNotice := interrupt.PrintNoticeOnCancel(ctx, out)
 	defer stopNotice()
 
-	if err := scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal); err != nil {
+	if err := scenario.Heal(ctx, scenario.StackEnv{Cluster: c}, scenario.DefaultLimits().Heal); err != nil {
 		fmt.Fprintln(out, "Could not heal all leftover faults:", err)
 		return context.Cause(ctx)
 	}

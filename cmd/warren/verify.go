@@ -65,7 +65,7 @@ command heals the cluster before it exits.`,
   warren verify --list
 
   # Run two specific faults for 20 seconds each
-  warren verify --fault leader-killed --fault pair-cut --duration 20s
+  warren verify --fault leader-killed --fault pair-partitioned --duration 20s
 
   # Run a reproducible sequence of 20 random faults
   warren verify --random 20 --seed 7 --duration 10m
@@ -229,8 +229,8 @@ func (v *verifyFlags) printFaults(out io.Writer, opts verify.Options) error {
 type listEntry struct {
 	Name        string `json:"name"`
 	Description string `json:"description"`
-	// Promise describes the guarantee that is checked for the fault or workload.
-	Promise string `json:"promise"`
+	// Guarantee describes the guarantee that is checked for the fault or workload.
+	Guarantee string `json:"guarantee"`
 	// Workload is true for a workload, and false for a fault.
 	Workload bool `json:"workload,omitempty"`
 }
@@ -242,7 +242,7 @@ func listEntries(faults []fault.Fault, workloads []traffic.Workload) []listEntry
 	defaultGuarantee, _ := checker.GuaranteeOf("")
 	for i, f := range faults {
 		entries[i] = listEntry{Name: f.Name, Description: f.Description,
-			Promise: defaultGuarantee.Describe(f.Expect)}
+			Guarantee: defaultGuarantee.Describe(f.Expect)}
 	}
 	for _, w := range workloads {
 		guarantee, _ := checker.GuaranteeOf(w.Name)

@@ -42,11 +42,11 @@ func TestVerifyListsEveryFault(t *testing.T) {
 
 	out, err = execute(t, "verify", "--list", "--json", "--fault", "leader-killed")
 	require.NoError(t, err)
-	var rows []struct{ Name, Description, Promise string }
+	var rows []struct{ Name, Description, Guarantee string }
 	require.NoError(t, json.Unmarshal([]byte(out), &rows))
 	require.Len(t, rows, 1)
 	assert.Equal(t, "leader-killed", rows[0].Name)
-	assert.NotEmpty(t, rows[0].Promise)
+	assert.NotEmpty(t, rows[0].Guarantee)
 }
 
 func TestVerifyRejectsInvalidFlags(t *testing.T) {

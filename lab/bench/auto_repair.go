@@ -134,11 +134,11 @@ func runRepair(ctx context.Context, c *cluster.Cluster, f fault.Fault, measuring
 		return injection, nil
 	}
 
-	rig := scenario.ClusterRig{
+	env := scenario.StackEnv{
 		Cluster: c,
 		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: repairRate, Size: 256, Plain: true},
 	}.WithWorkload(traffic.DefaultWorkload())
-	runner := scenario.Runner{Cluster: c, Rig: rig, Limits: rig.Limits(), RequireRepairs: true}
+	runner := scenario.Runner{Cluster: c, Env: env, Limits: env.Limits(), RequireRepairs: true}
 	run.Scenario, _ = runner.Run(ctx, scenario.Single(f, 0))
 	return run
 }
@@ -170,8 +170,8 @@ func summarizeRepair(on, off repairRun) (Sample, error) {
 	s := Sample{Values: map[string]float64{}, Texts: map[string]string{}}
 	add := func(run repairRun, back, connected Metric) error {
 		for _, outage := range run.Outages {
-			if outage.Unserved == "" {
-				s.Values[back.Name] = outage.Took.Seconds()
+			if outage.Failure == "" {
+				s.Values[back.Name] = outage.Duration.Seconds()
 			} else {
 				s.Texts[back.Name] = "not within " + report.Duration(outage.Limit)
 			}
@@ -192,7 +192,7 @@ func summarizeRepair(on, off repairRun) (Sample, error) {
 		}
 	}
 	if on.Error == "" && off.Error == "" { // Otherwise, it is unknown whether messages were lost.
-		s.Values[confirmedMessages.Name] = float64(on.Verdict.Acknowledged + off.Verdict.Acknowledged)
+		s.Values[confirmedMessages.Name] = float64(on.Verdict.Confirmed + off.Verdict.Confirmed)
 		s.Values[lostMessages.Name] = float64(on.Verdict.Lost.Count + off.Verdict.Lost.Count)
 	}
 	return s, err

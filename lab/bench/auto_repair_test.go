@@ -14,8 +14,8 @@ import (
 
 func TestOnlyTheClusterWithoutRepairsMayMissTheLimit(t *testing.T) {
 	var repaired, broken repairRun
-	repaired.Outages = []report.Outage{{Took: 8 * time.Second, Limit: 30 * time.Second}}
-	broken.Outages = []report.Outage{{Took: 31 * time.Second, Limit: 30 * time.Second, Unserved: "refused"}}
+	repaired.Outages = []report.Outage{{Duration: 8 * time.Second, Limit: 30 * time.Second}}
+	broken.Outages = []report.Outage{{Duration: 31 * time.Second, Limit: 30 * time.Second, Failure: "refused"}}
 	broken.Verdict.Violations = []checker.Violation{{Kind: checker.NotRepaired, Text: "Too late."}}
 
 	sample, err := summarizeRepair(repaired, broken)

@@ -123,8 +123,8 @@ type alarmCounter struct {
 	row     string // the table row for this cluster's results
 	cluster *cluster.Cluster
 
-	rig            *rig         // creates the queue and the clients for the steady traffic
-	target         fault.Target // identifies the queue that rig has created
+	env            *outageEnv   // creates the queue and the clients for the steady traffic
+	target         fault.Target // identifies the queue that env has created
 	recorder       *history.Recorder
 	clients        runningClient
 	floodQueue     traffic.Queue // the queue that overload floods with messages
@@ -135,20 +135,20 @@ type alarmCounter struct {
 
 // start starts a steady flow of messages, and records the start time and the current Raft terms.
 func (counter *alarmCounter) start(ctx context.Context) error {
-	counter.rig = newRig(counter.cluster, client{})
-	if err := counter.rig.WaitHealthy(ctx); err != nil {
+	counter.env = newOutageEnv(counter.cluster, client{})
+	if err := counter.env.WaitHealthy(ctx); err != nil {
 		return err
 	}
 	var err error
-	if counter.target, err = counter.rig.Prepare(ctx, "alarms"); err != nil {
+	if counter.target, err = counter.env.Prepare(ctx, "alarms"); err != nil {
 		return err
 	}
 	counter.floodQueue = traffic.Queue{Name: queuePrefix + "flooded", Type: topology.QuorumQueue}
 	if err := declareQueues(ctx, counter.cluster, counter.floodQueue); err != nil {
 		return err
 	}
-	counter.recorder = history.NewRecorder("false-alarms", counter.rig.Paths()...)
-	running, err := counter.rig.Start(counter.target, counter.recorder)
+	counter.recorder = history.NewRecorder("false-alarms", counter.env.Paths()...)
+	running, err := counter.env.Start(counter.target, counter.recorder)
 	if err != nil {
 		return err
 	}
@@ -168,7 +168,7 @@ func (counter *alarmCounter) stop(ctx context.Context) error {
 	if counter.clients == nil {
 		return nil
 	}
-	return errors.Join(counter.clients.Close(ctx), counter.rig.Clear(ctx, counter.target))
+	return errors.Join(counter.clients.Close(ctx), counter.env.Clear(ctx, counter.target))
 }
 
 // count returns the number of alarms of each kind since start was called.
@@ -319,7 +319,7 @@ func collectGarbage(ctx context.Context, _ *Bench, counters []*alarmCounter) err
 
 // slowDownNetwork adds latency to the network between the nodes of each cluster.
 func slowDownNetwork(ctx context.Context, b *Bench, counters []*alarmCounter) error {
-	slow, err := fault.Find("slow-network")
+	slow, err := fault.Find("packets-delayed")
 	if err != nil {
 		return err
 	}

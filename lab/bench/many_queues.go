@@ -48,7 +48,7 @@ const (
 )
 
 // ManyQueuesFaults lists the faults that the many-queues comparison can inject.
-var ManyQueuesFaults = []string{"leader-killed", "leader-isolated", "leader-paused", "roll"}
+var ManyQueuesFaults = []string{"leader-killed", "leader-partitioned", "leader-paused", "roll"}
 
 // manyQueues compares the failover times of Warren's settings and stock settings at each queue count.
 func manyQueues(o Options) Comparison {
@@ -223,7 +223,7 @@ func (r *failoverRun) injectFaults(ctx context.Context) error {
 		case name == "leader-killed":
 			err = r.kill(ctx)
 		case r.workload.Queue.Count == 1: // The outage benchmarks cover the remaining faults.
-		case name == "leader-isolated":
+		case name == "leader-partitioned":
 			err = r.makeUnreachable(ctx, name, pauseIsolated)
 		case name == "leader-paused":
 			err = r.makeUnreachable(ctx, name, pauseFrozen)

@@ -44,7 +44,7 @@ const (
 // outages returns the comparisons that measure how long confirms and deliveries stop during a fault. The
 // bound of each claim is in seconds or, if Against is set, a multiple of that row's median.
 func outages() []Comparison {
-	isolated := outageComparison("leader-isolated",
+	isolated := outageComparison("leader-partitioned",
 		"The leader's node is isolated from its peers, but clients can "+
 			"still reach it. Clients that connect directly start on a healthy node, unless the row name indicates "+
 			"otherwise.",
@@ -113,7 +113,7 @@ func outageClaims(anyNode, viaBalancer float64) []Claim {
 func outageComparison(name, description string, claims ...Claim) Comparison {
 	startNode := onFirstNode
 	warren := []outageRow{{rowWarren, client{placement: startNode}}}
-	if name == "leader-isolated" {
+	if name == "leader-partitioned" {
 		// With this fault, the outage depends more on the client's node than on the client library.
 		startNode = onFollower
 		warren = []outageRow{{rowWarren, client{placement: startNode}},
@@ -165,28 +165,28 @@ func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name stri
 		return skipError("the go-rabbitmq client of this benchmark does not support TLS: measure a stack with " +
 			"warren:tls off")
 	}
-	// The rig declares the queues and runs the clients while the scenario injects the fault.
-	rig := newRig(c)
+	// The environment declares the queues and runs the clients while the scenario injects the fault.
+	env := newOutageEnv(c)
 	for _, r := range rows {
-		rig.clients = append(rig.clients, r.client)
+		env.clients = append(env.clients, r.client)
 	}
 	f.Check = nil // A benchmark measures a slow failover instead of rejecting it.
 	// hold is how long the fault lasts. Zero selects the default.
 	var hold time.Duration
 	switch name {
-	case "leader-isolated":
+	case "leader-partitioned":
 		hold = b.FaultDuration
 	case "load-balancer-killed":
-		f.Inject = rig.watchBalancer(f.Inject)
+		f.Inject = env.watchBalancer(f.Inject)
 	}
-	runner := scenario.Runner{Cluster: c, Rig: rig, Limits: rows[0].client.limits()}
+	runner := scenario.Runner{Cluster: c, Env: env, Limits: rows[0].client.limits()}
 	result, h := runner.Run(ctx, scenario.Single(f, hold))
 	if result.Error != "" {
 		return errors.New(result.Error)
 	}
 	for _, r := range rows {
 		values := outageValues(result.Verdict, h, r.client, balancerRecoveryTime(h))
-		maps.Copy(values, splitOutage(h, result.Logs, r.client, r.client.queue(rig.queueNamePrefix)))
+		maps.Copy(values, splitOutage(h, result.Logs, r.client, r.client.queue(env.queueNamePrefix)))
 		b.record(Sample{Row: r.row, Values: values})
 	}
 	return nil

@@ -35,7 +35,7 @@ func splitOutage(h history.History, logs []report.Log, c client, queue string) m
 	if len(h.Faults) == 0 {
 		return nil
 	}
-	faultStart := h.Faults[0].Begun
+	faultStart := h.Faults[0].Started
 	var noticedAt, electedAt time.Duration
 	for _, log := range logs {
 		for _, match := range raftEvent.FindAllStringSubmatch(log.Text, -1) {

@@ -84,7 +84,7 @@ func TestSplitOutageIntoPhases(t *testing.T) {
 		{Container: "rabbit3", Text: logLine(1040, "node rabbit@rabbit2 down: connection_closed") +
 			logLine(1190,
 				"queue 'q' in vhost '/': candidate -> leader in term: 2 machine version: 8, last applied 64")}}
-	h := history.History{Started: started, Faults: []history.FaultWindow{{Begun: 990 * ms}}}
+	h := history.History{Started: started, Faults: []history.FaultWindow{{Started: 990 * ms}}}
 	for path, moments := range map[string][]int{history.AnyNode: {980, 1000, 1200, 1220},
 		history.LoadBalancer: {990, 1400}} {
 		for _, m := range moments {

@@ -137,7 +137,7 @@ func percentOfBacklogLost(h history.History, at time.Time) float64 {
 		return p.Path != history.Stored || p.Done > at.Sub(h.Started)
 	})
 	v := checker.Check(h, nil)
-	return 100 * float64(v.Lost.Count) / float64(max(1, v.Acknowledged))
+	return 100 * float64(v.Lost.Count) / float64(max(1, v.Confirmed))
 }
 
 // recordDuring sends traffic through a queue of this type while disrupt acts on the queue's leader, and

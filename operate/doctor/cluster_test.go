@@ -55,14 +55,14 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 		{"leader-killed", []string{"node-down", "replica-offline"}},
 		{"leader-paused", []string{"node-paused", doctor.LeftoverFault}},
 		{"app-stopped", []string{"app-stopped", doctor.LeftoverFault}},
-		{"two-nodes-killed", []string{"node-down", "queue-without-leader"}},
+		{"majority-killed", []string{"node-down", "queue-without-leader"}},
 		{"all-nodes-killed", []string{"node-down", "queue-listing-failed"}},
-		{"pair-cut", []string{"network-partition", doctor.LeftoverFault}},
+		{"pair-partitioned", []string{"network-partition", doctor.LeftoverFault}},
 		{"cookie-changed", []string{"cookie-mismatch", "network-partition"}},
 		{"memory-alarm", []string{"memory-alarm"}},
 		{"disk-alarm", []string{"disk-alarm"}},
 		{"load-balancer-killed", []string{"load-balancer-down"}},
-		{"cut-from-load-balancer", []string{"backend-server-down"}},
+		{"leader-partitioned-from-load-balancer", []string{"backend-server-down"}},
 		{"node-reset", []string{doctor.MembershipMismatch, "replica-offline"}},
 	} {
 		t.Run(test.fault, func(t *testing.T) {

@@ -100,7 +100,7 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 	for _, v := range scenarioReport.Verdict.Violations {
 		kinds[v.Kind]++
 	}
-	assert.Equal(t, map[checker.Kind]int{checker.AlertMissing: 1}, kinds,
+	assert.Equal(t, map[checker.Kind]int{checker.MissingAlert: 1}, kinds,
 		"the missing alert must be the only violation")
 	s.Destroy()
 }
@@ -192,7 +192,8 @@ func fireAlerts(t *testing.T, faults []fault.Fault, nodes int, rows *strings.Bui
 				fmt.Fprintf(rows, "| `%s` | `%s` | %s | %s |\n", a.Fault, a.Alert, after, within)
 			}
 			for _, v := range result.Verdict.Violations {
-				if v.Kind == checker.AlertMissing || v.Kind == checker.FalseAlarm { // Other kinds are tested elsewhere.
+				// Other kinds are tested elsewhere.
+				if v.Kind == checker.MissingAlert || v.Kind == checker.UnexpectedAlert {
 					assert.Fail(t, v.Text)
 				}
 			}
@@ -204,16 +205,15 @@ func fireAlerts(t *testing.T, faults []fault.Fault, nodes int, rows *strings.Bui
 // runFault runs the scenario of one fault, and requires its alerts to fire.
 func runFault(t *testing.T, c *cluster.Cluster, client *prometheus.Client, f fault.Fault) report.Scenario {
 	t.Helper()
-	// The rig provides the queue and the traffic for the scenario. Sweep deletes the queues of earlier
-	// scenarios.
-	rig := scenario.ClusterRig{
+	// Sweep deletes the queues of earlier scenarios.
+	env := scenario.StackEnv{
 		Cluster: c, Queue: traffic.Queue{Type: "quorum"},
 		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 50, Size: 256},
 	}
-	require.NoError(t, rig.Sweep(t.Context()))
+	require.NoError(t, env.Sweep(t.Context()))
 	// The 0 makes the scenario hold the fault for the default time.
 	result, _ := scenario.Runner{
-		Cluster: c, Rig: rig, Limits: scenario.DefaultLimits(), RequireAlerts: true,
+		Cluster: c, Env: env, Limits: scenario.DefaultLimits(), RequireAlerts: true,
 		Alerts: scenario.AlertsFrom(client, c.Stack()),
 	}.Run(t.Context(), scenario.Single(f, 0))
 	t.Logf("%s%s, alerts: %+v", result.Status(), result.Summary(), result.Alerts)

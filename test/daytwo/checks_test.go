@@ -87,7 +87,7 @@ func unsafeStops(stops []stopEvent, h history.History) []string {
 		offset := s.time.Sub(h.Started)
 		for _, f := range h.Faults {
 			kind, node, _ := strings.Cut(f.Fault, " ")
-			down := slices.Contains([]string{"node-killed", "node-paused", "node-isolated"}, kind) && f.Injected > 0
+			down := slices.Contains([]string{"node-killed", "node-paused", "node-partitioned"}, kind) && f.Injected > 0
 			if down && node != s.node && offset > f.Injected+detectionTime && offset < f.Healing {
 				problems = append(problems, fmt.Sprintf("%s was stopped during %s", s.node, f.Fault))
 			}
@@ -144,7 +144,7 @@ func TestUnsafeStopsAreDetected(t *testing.T) {
 	began := time.Now()
 	h := history.History{Started: began, Faults: []history.FaultWindow{
 		{Fault: "node-killed rabbit2", Injected: 20 * time.Second, Healing: 40 * time.Second},
-		{Fault: "node-starved rabbit3", Injected: time.Second, Healing: time.Minute},
+		{Fault: "node-cpu-throttled rabbit3", Injected: time.Second, Healing: time.Minute},
 	}}
 	// The keys are the times of the stops, in seconds. rabbit2 is down from 20 s to 40 s, and the deployment
 	// has until 30 s to detect that. The fault of rabbit3 does not count, because a starved node is not down.

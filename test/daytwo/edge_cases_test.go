@@ -147,7 +147,7 @@ func testHalfDeletedQueue(t *testing.T, s *sharedStack) {
 	})
 	assert.Equal(t, 3, minReplicas(), "minimum number of replicas of the intact queue")
 	requireReplicas(t, s.c, 3, "intact")
-	require.NoError(t, scenario.ClusterRig{Cluster: s.c}.Sweep(t.Context()), "deleting the half-deleted queue")
+	require.NoError(t, scenario.StackEnv{Cluster: s.c}.Sweep(t.Context()), "deleting the half-deleted queue")
 	requireHealthy(t, s.c)
 }
 

@@ -96,20 +96,20 @@ func TestFaultsDuringReplacements(t *testing.T) {
 // lost, and that the deployment does not stop a node while another node is down.
 func underFaults(t *testing.T, c *cluster.Cluster, seed uint64, deploy func()) {
 	t.Helper()
-	rig := &deployingRig{ClusterRig: scenario.ClusterRig{
+	env := &deployingEnv{StackEnv: scenario.StackEnv{
 		Cluster: c, Queue: traffic.Queue{Type: topology.QuorumQueue},
 		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: publishRate, Size: 256},
 	}}
 	// Plan 90 seconds of overlapping faults that impair at most one node at a time.
-	faultScenario, err := scenario.Overlapping(t.Context(), rig.ClusterRig, 1, 90*time.Second, seed)
+	faultScenario, err := scenario.Overlapping(t.Context(), env.StackEnv, 1, 90*time.Second, seed)
 	require.NoError(t, err)
 	t.Log(faultScenario.Description)
 	faultScenario.Plan.Find = findFaultWithHealRetry
-	runner := scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()}
+	runner := scenario.Runner{Cluster: c, Env: env, Limits: scenario.DefaultLimits()}
 	// Start the deployment when the scenario enters the phase in which the faults are injected.
 	runner.Progress = func(p scenario.Progress) {
 		if p.Phase == "overlap" && p.PhaseChanged {
-			rig.deployment.Go(deploy)
+			env.deployment.Go(deploy)
 		}
 	}
 	finishWatching := watchStops(t, c)
@@ -117,21 +117,21 @@ func underFaults(t *testing.T, c *cluster.Cluster, seed uint64, deploy func()) {
 	for _, injected := range result.Injected {
 		t.Log(injected)
 	}
-	t.Logf("%d confirmed, %d lost", result.Verdict.Acknowledged, result.Verdict.Lost.Count)
+	t.Logf("%d confirmed, %d lost", result.Verdict.Confirmed, result.Verdict.Lost.Count)
 	assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Empty(t, unsafeStops(finishWatching(), h))
 }
 
-// deployingRig extends scenario.ClusterRig, which runs fault scenarios on a stack, with a deployment that
+// deployingEnv extends scenario.StackEnv, which runs fault scenarios on a stack, with a deployment that
 // runs while the faults are injected.
-type deployingRig struct {
-	scenario.ClusterRig
+type deployingEnv struct {
+	scenario.StackEnv
 	deployment sync.WaitGroup
 }
 
 // WaitHealthy waits until the deployment has finished. The cluster may have different nodes by then, so the
 // test checks its health separately.
-func (d *deployingRig) WaitHealthy(context.Context) error {
+func (d *deployingEnv) WaitHealthy(context.Context) error {
 	d.deployment.Wait()
 	return nil
 }

@@ -186,7 +186,7 @@ func assertNoViolations(t *testing.T, result checker.Result, maxGap time.Duratio
 	t.Helper()
 	t.Logf("%s: %d confirmed, %d lost, %d unexpected, %d duplicated, longest gap %v in confirms and %v in "+
 		"deliveries",
-		result.Scenario, result.Acknowledged, result.Lost.Count, result.Unexpected.Count, result.Duplicated.Count,
+		result.Scenario, result.Confirmed, result.Lost.Count, result.Unexpected.Count, result.Duplicated.Count,
 		result.Overall.Confirms.Longest.Length().Round(time.Millisecond),
 		result.Overall.Deliveries.Longest.Length().Round(
 			time.Millisecond))

@@ -30,9 +30,9 @@ import (
 // stack is designed to survive. There is one limit for clients that know several endpoints, and one for
 // clients that use the virtual address. All other faults have the limits that `warren verify` applies.
 var outageLimits = map[string]struct{ severalEndpoints, virtualAddress time.Duration }{
-	"host-lost":            {3 * time.Second, 4 * time.Second},
-	"load-balancer-killed": {time.Second, 4 * time.Second},
-	"virtual-address-lost": {3 * time.Second, 4 * time.Second},
+	"host-power-lost":                 {3 * time.Second, 4 * time.Second},
+	"load-balancer-killed":            {time.Second, 4 * time.Second},
+	"virtual-address-host-power-lost": {3 * time.Second, 4 * time.Second},
 }
 
 // recoverySteps is the number of steps that must happen after a fault before a client receives confirms
@@ -79,7 +79,7 @@ func TestFaultsOfHosts(t *testing.T) {
 // TestALostHostLosesNoMessage deploys a stack that requires TLS on three hosts, and powers off the host of a
 // queue's leader under traffic. TestFaultsOfHosts also checks how long the outage lasts.
 func TestALostHostLosesNoMessage(t *testing.T) {
-	hostLost, err := fault.Find("host-lost")
+	hostLost, err := fault.Find("host-power-lost")
 	require.NoError(t, err)
 	livestack.InstallLab(t)
 	l, hosts := newLab(t, "lost", 3)
@@ -96,26 +96,25 @@ func TestALostHostLosesNoMessage(t *testing.T) {
 func injectWithoutLoss(t *testing.T, c *cluster.Cluster, f fault.Fault) (report.Scenario, history.History) {
 	t.Helper()
 	require.NoError(t, f.Available(c))
-	// The rig provides the queue and the traffic for the scenario. Sweep deletes the queues of earlier
-	// scenarios.
-	rig := scenario.ClusterRig{
+	// Sweep deletes the queues of earlier scenarios.
+	env := scenario.StackEnv{
 		Cluster: c, Queue: traffic.Queue{Type: "quorum"},
 		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 100, Size: 256},
 	}
-	require.NoError(t, rig.Sweep(t.Context()))
-	runner := scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()}
+	require.NoError(t, env.Sweep(t.Context()))
+	runner := scenario.Runner{Cluster: c, Env: env, Limits: scenario.DefaultLimits()}
 	runner.Limits.Healthy = 8 * time.Minute
 	runner.Limits.Flow = 2 * time.Minute
 	runner.Limits.WarmUp = 10 * time.Second
 	// The 0 keeps the fault in effect for its default time.
 	result, h := runner.Run(t.Context(), scenario.Single(f, 0))
 	t.Logf("%v; recovered after %.1f s; %d confirmed, %d lost", result.Injected, result.Recovery.Seconds(),
-		result.Verdict.Acknowledged, result.Verdict.Lost.Count)
+		result.Verdict.Confirmed, result.Verdict.Lost.Count)
 	if dir := os.Getenv("WARREN_TEST_REPORT"); dir != "" {
 		dir = filepath.Join(dir, f.Name)
-		run := scenario.NewRun(rig, 0)
+		run := scenario.NewRun(env, 0)
 		run.Scenarios = []report.Scenario{result}
-		run.Took = result.Took
+		run.Duration = result.Duration
 		require.NoError(t, report.Write(dir, run))
 		require.NoError(t, h.Save(filepath.Join(dir, "history.jsonl.gz")))
 	}
@@ -128,7 +127,7 @@ func injectWithoutLoss(t *testing.T, c *cluster.Cluster, f fault.Fault) (report.
 	assert.Zero(t, result.Verdict.Lost.Count)
 	// The warm-up alone publishes for 10 s at 100 messages per second, so fewer confirms would mean that the
 	// traffic hardly ran.
-	assert.Greater(t, result.Verdict.Acknowledged, 500)
+	assert.Greater(t, result.Verdict.Confirmed, 500)
 	return result, h
 }
 
@@ -178,7 +177,7 @@ func longestConfirmGaps(h history.History, path string) (before, during time.Dur
 	for i, to := range moments[1:] {
 		from := moments[i]
 		switch {
-		case to <= h.Faults[0].Begun:
+		case to <= h.Faults[0].Started:
 			before = max(before, to-from)
 		case from < h.Faults[0].Healing:
 			during = max(during, to-from)

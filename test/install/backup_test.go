@@ -349,9 +349,9 @@ func (s *backupFixture) drainAndCheck(
 	}
 	l.Drained()
 	result := checker.Check(l.History(), nil)
-	s.t.Logf("%d confirmed, %d lost, %d duplicated", result.Acknowledged, result.Lost.Count,
+	s.t.Logf("%d confirmed, %d lost, %d duplicated", result.Confirmed, result.Lost.Count,
 		result.Duplicated.Count)
-	require.Positive(s.t, result.Acknowledged)
+	require.Positive(s.t, result.Confirmed)
 	return result
 }
 

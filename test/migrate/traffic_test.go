@@ -211,7 +211,7 @@ func (w *workload) verify(stallTimeout time.Duration, stored ...rabbitmq.QueueNa
 		})
 	w.recorder.Drained()
 	result := checker.Check(w.recorder.History(), nil)
-	w.t.Logf("%d confirmed, %d lost, %d duplicated", result.Acknowledged, result.Lost.Count,
+	w.t.Logf("%d confirmed, %d lost, %d duplicated", result.Confirmed, result.Lost.Count,
 		result.Duplicated.Count)
 	return result
 }

@@ -46,7 +46,7 @@ func TestAgentsLeaveOtherStatesAlone(t *testing.T) {
 		{"disk-alarm", quickRepairTime,
 			"lists:keymember({resource_limit, disk, node()}, 1, rabbit_alarm:get_alarms())."},
 		// The nodes first have to detect the partition.
-		{"follower-isolated", 2 * quickRepairTime, "nodes() =:= []."},
+		{"follower-partitioned", 2 * quickRepairTime, "nodes() =:= []."},
 		// A VM in which RabbitMQ is not running resembles a stalled boot.
 		{"app-stopped", stalledBootTime, "not rabbit:is_running()."},
 	} {

@@ -73,7 +73,7 @@ func New(t *testing.T, image string, nodeCount int) *Cluster {
 	c := &Cluster{
 		t: t, prefix: prefix, image: image, agentBinary: BuildAgent(t), Cluster: cluster,
 		Secrets: topology.Secrets{AdminPassword: "admin", StatsPassword: "stats",
-			ErlangCookie: "RIG" + hex.EncodeToString(token)},
+			ErlangCookie: "TEST" + hex.EncodeToString(token)},
 	}
 	c.Rabbit = rabbitmq.ForAgent(c.Secrets.ErlangCookie, c, c.dial)
 	c.Peers = peer.NewClient(c.dial)

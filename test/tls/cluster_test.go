@@ -393,7 +393,7 @@ func underTraffic(t *testing.T, c *cluster.Cluster, action func()) checker.Resul
 	require.NoError(t, err)
 	assert.Zero(t, missing, "messages that did not arrive")
 	verdict := checker.Check(h, nil)
-	t.Logf("%d confirmed, %d lost, longest gap %v in confirms and %v in deliveries", verdict.Acknowledged,
+	t.Logf("%d confirmed, %d lost, longest gap %v in confirms and %v in deliveries", verdict.Confirmed,
 		verdict.Lost.Count, verdict.Overall.Confirms.Longest.Length().Round(time.Millisecond),
 		verdict.Overall.Deliveries.Longest.Length().Round(time.Millisecond))
 	return verdict

@@ -87,11 +87,11 @@ func underTraffic(t *testing.T, c *cluster.Cluster, queue string, do func()) {
 	require.NoError(t, err)
 	verdict := checker.Check(h, nil)
 	gap := verdict.Overall.Confirms.Longest
-	t.Logf("%s: %d confirmed, %d lost, longest gap in confirms %v, after %v", queue, verdict.Acknowledged,
+	t.Logf("%s: %d confirmed, %d lost, longest gap in confirms %v, after %v", queue, verdict.Confirmed,
 		verdict.Lost.Count, gap.Length().Round(time.Millisecond), gap.From.Round(time.Second))
 	assert.Zero(t, missing, "messages that did not arrive")
 	assert.Zero(t, verdict.Lost.Count, "lost messages")
-	assert.Positive(t, verdict.Acknowledged)
+	assert.Positive(t, verdict.Confirmed)
 }
 
 // openChannel opens a channel in confirm mode, and returns it with a function that closes its connection.

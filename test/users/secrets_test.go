@@ -107,16 +107,15 @@ func reportFiles(t *testing.T, c *cluster.Cluster) map[string]string {
 	t.Helper()
 	faults, err := scenario.Select(fault.Standard(), []string{"follower-killed"})
 	require.NoError(t, err)
-	// The rig provides the queue and the traffic for the scenario.
-	rig := scenario.ClusterRig{
+	env := scenario.StackEnv{
 		Cluster: c,
 		Queue:   traffic.Queue{Type: topology.QuorumQueue},
 		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 20, Size: 256},
 	}
 	dir := t.TempDir()
 	_, err = scenario.Suite{
-		Runner: scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()},
-		Run:    scenario.NewRun(rig, 0), Dir: dir, Before: rig.Sweep,
+		Runner: scenario.Runner{Cluster: c, Env: env, Limits: scenario.DefaultLimits()},
+		Run:    scenario.NewRun(env, 0), Dir: dir, Before: env.Sweep,
 	}.RunAll(t.Context(), slices.Values(scenario.OnePerFault(faults, time.Second)))
 	require.NoError(t, err)
 

@@ -174,9 +174,9 @@ func CheckAlerts(
 
 		until := h.End()
 		if i+1 < len(h.Faults) {
-			until = h.Faults[i+1].Begun
+			until = h.Faults[i+1].Started
 		}
-		since := f.Begun
+		since := f.Started
 		if i == 0 && f.Harmless() {
 			since = 0
 		}
@@ -200,10 +200,10 @@ func CheckAlerts(
 			outcomes = append(outcomes, AlertOutcome{f.Fault, alert, after, didFire, must.Within})
 			switch {
 			case !didFire:
-				report(AlertMissing, "During %q, the alert %s did not fire. It must fire within %s.",
+				report(MissingAlert, "During %q, the alert %s did not fire. It must fire within %s.",
 					f.Fault, strings.Join(must.names(), " or "), must.Within)
 			case after > must.Within:
-				report(AlertMissing, "During %q, the alert %s fired after %s. It must fire within %s.",
+				report(MissingAlert, "During %q, the alert %s fired after %s. It must fire within %s.",
 					f.Fault, alert, after.Round(time.Second), must.Within)
 			}
 		}
@@ -212,7 +212,7 @@ func CheckAlerts(
 		for _, alert := range sortedByTime(firstFired) {
 			outcomes = append(outcomes, AlertOutcome{f.Fault, alert, max(0, firstFired[alert]-f.Injected), true, 0})
 			if !slices.Contains(allowed, alert) {
-				report(FalseAlarm, "During %q, the alert %s fired unexpectedly.", f.Fault, alert)
+				report(UnexpectedAlert, "During %q, the alert %s fired unexpectedly.", f.Fault, alert)
 			}
 		}
 	}

@@ -20,7 +20,7 @@ const sec = time.Second
 func historyWithSingleFault(name string) history.History {
 	return history.History{
 		Traffic: history.Span{To: 120 * sec},
-		Faults: []history.FaultWindow{{Fault: name, Begun: 9 * sec, Injected: 10 * sec, Healing: 100 * sec,
+		Faults: []history.FaultWindow{{Fault: name, Started: 9 * sec, Injected: 10 * sec, Healing: 100 * sec,
 			Healed: 101 * sec}},
 	}
 }
@@ -39,8 +39,8 @@ func violationKinds(violations []Violation) []Kind {
 }
 
 func TestCheckAlerts(t *testing.T) {
-	// The fault "broken" requires RabbitMQNoMajority within 30 s of taking effect, that is, by 40 s. It also allows
-	// RabbitMQNodeDown. The fault "harmless" has no entry, so it expects no alerts.
+	// The fault "broken" requires RabbitMQNoMajority within 30 s of taking effect, that is, by 40 s. It also
+	// allows RabbitMQNodeDown. The fault "harmless" has no entry, so it expects no alerts.
 	expected := map[string]AlertExpectation{"broken": MustFire("RabbitMQNoMajority", 30*sec, "RabbitMQNodeDown")}
 	for name, tc := range map[string]struct {
 		fault string
@@ -50,18 +50,18 @@ func TestCheckAlerts(t *testing.T) {
 		"in time": {"broken", []FiredAlert{fires("RabbitMQNoMajority", 35*sec, 100*sec)}, nil},
 		"in time, with an allowed alert": {"broken",
 			[]FiredAlert{fires("RabbitMQNoMajority", 35*sec, 100*sec), fires("RabbitMQNodeDown", 90*sec, 99*sec)}, nil},
-		"never fired": {"broken", nil, []Kind{AlertMissing}},
+		"never fired": {"broken", nil, []Kind{MissingAlert}},
 		"too late": {"broken", []FiredAlert{fires("RabbitMQNoMajority", 41*sec, 100*sec)},
-			[]Kind{AlertMissing}},
+			[]Kind{MissingAlert}},
 		"before the fault": {"broken", []FiredAlert{fires("RabbitMQNoMajority", 2*sec, 100*sec)},
-			[]Kind{AlertMissing}},
+			[]Kind{MissingAlert}},
 		"an unexpected alert": {"broken", []FiredAlert{fires("RabbitMQNoMajority", 35*sec, 99*sec),
-			fires("RabbitMQDiskAlarm", 50*sec, 60*sec)}, []Kind{FalseAlarm}},
+			fires("RabbitMQDiskAlarm", 50*sec, 60*sec)}, []Kind{UnexpectedAlert}},
 		"no alert expected or fired": {"harmless", nil, nil},
 		"an alert during a fault that expects none": {"harmless", []FiredAlert{fires("RabbitMQNodeDown", 50*sec, 60*sec)},
-			[]Kind{FalseAlarm}},
+			[]Kind{UnexpectedAlert}},
 		"an alert after a fault that expects none": {"harmless", []FiredAlert{fires("RabbitMQNodeDown", 110*sec, 115*sec)},
-			[]Kind{FalseAlarm}},
+			[]Kind{UnexpectedAlert}},
 		"another process fills the disk": {"harmless",
 			[]FiredAlert{fires("RabbitMQDiskSpaceFillingUp", 50*sec, 60*sec)}, nil},
 		"a receiver does not respond": {"harmless",
@@ -77,14 +77,14 @@ func TestCheckAlerts(t *testing.T) {
 }
 
 // A broken alerting rule that is always true starts firing before the first fault. Such early alerts are
-// normally ignored, but they must fail a run whose only fault is history.Nothing, which does nothing.
+// normally ignored, but they must fail a run whose only fault is history.NoFault, which does nothing.
 func TestAnyAlertFailsARunWithoutFaults(t *testing.T) {
-	h := historyWithSingleFault(history.Nothing)
+	h := historyWithSingleFault(history.NoFault)
 	alwaysFiring := []FiredAlert{fires("RabbitMQNodeDown", 0, 120*sec)}
 	outcomes, violations := CheckAlerts(h, alwaysFiring, nil)
-	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
+	assert.Equal(t, []Kind{UnexpectedAlert}, violationKinds(violations))
 	// The fields are the fault, the alert, the time until it fired, whether it fired, and its deadline.
-	assert.Equal(t, []AlertOutcome{{history.Nothing, "RabbitMQNodeDown", 0, true, 0}}, outcomes)
+	assert.Equal(t, []AlertOutcome{{history.NoFault, "RabbitMQNodeDown", 0, true, 0}}, outcomes)
 	// Put a real fault before the harmless one. The early alert is now ignored.
 	h.Faults = append(historyWithSingleFault("broken").Faults, h.Faults...)
 	_, violations = CheckAlerts(h, alwaysFiring,
@@ -109,8 +109,9 @@ func TestAlternativeAlertSatisfiesRequirement(t *testing.T) {
 	assert.Contains(t, violations[0].Text, "RabbitMQNodeDown or RabbitMQBackendServerDown did not fire")
 }
 
-// On a slow machine, alerts may take longer to fire. In addition, RabbitMQNodeDown fires once a node has been down
-// for two minutes, so it is not a false alarm on a machine where a restart takes longer than that.
+// On a slow machine, alerts may take longer to fire. In addition, RabbitMQNodeDown fires once a node has
+// been down for two minutes, so it is not a false alarm on a machine where a restart takes longer than
+// that.
 func TestSlowMachinesGetMoreTime(t *testing.T) {
 	expected := map[string]AlertExpectation{"broken": MustFire("RabbitMQNoMajority", 30*sec)}
 	h := historyWithSingleFault("broken")
@@ -123,9 +124,9 @@ func TestSlowMachinesGetMoreTime(t *testing.T) {
 	}
 	late := fires("RabbitMQNoMajority", 60*sec, 100*sec)
 	down := fires("RabbitMQNodeDown", 90*sec, 99*sec)
-	assert.Equal(t, []Kind{AlertMissing}, check(15*sec, late))
+	assert.Equal(t, []Kind{MissingAlert}, check(15*sec, late))
 	assert.Empty(t, check(30*sec, late))
-	assert.Equal(t, []Kind{FalseAlarm}, check(30*sec, late, down))
+	assert.Equal(t, []Kind{UnexpectedAlert}, check(30*sec, late, down))
 	assert.Empty(t, check(130*sec, late, down))
 }
 
@@ -133,7 +134,7 @@ func TestAWorkloadExplainsItsOwnAlerts(t *testing.T) {
 	h := historyWithSingleFault("harmless")
 	fired := []FiredAlert{fires("RabbitMQMessagesDeadLettered", 50*sec, 60*sec)}
 	_, violations := CheckAlerts(h, fired, nil)
-	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
+	assert.Equal(t, []Kind{UnexpectedAlert}, violationKinds(violations))
 	h.Workload = "dead-letters"
 	_, violations = CheckAlerts(h, fired, nil)
 	assert.Empty(t, violations)

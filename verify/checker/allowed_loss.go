@@ -96,7 +96,7 @@ func streamLossExplainer(
 		}
 	}
 	return func(f lossyFault, p history.Publish) bool {
-		if confirmedAt, ok := successorConfirmedAt[p.ID]; ok && confirmedAt < f.Begun {
+		if confirmedAt, ok := successorConfirmedAt[p.ID]; ok && confirmedAt < f.Started {
 			return false
 		}
 		return p.At <= f.healedAt() || p.Path != history.Stored

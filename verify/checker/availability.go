@@ -26,8 +26,8 @@ type Availability struct {
 	Longest history.Span `json:"longest"`
 	// Outages lists the first maxOutages pauses that lasted at least MinOutage, in order.
 	Outages []history.Span `json:"outages,omitempty"`
-	// Down is the total length of all outages.
-	Down time.Duration `json:"down"`
+	// Downtime is the total length of all outages.
+	Downtime time.Duration `json:"downtime"`
 }
 
 // measureAvailability summarizes the pauses between events. Its argument is a result of the gaps function,
@@ -39,7 +39,7 @@ func measureAvailability(gaps []history.Span) Availability {
 			a.Longest = gap
 		}
 		if gap.Length() >= MinOutage {
-			a.Down += gap.Length()
+			a.Downtime += gap.Length()
 			if len(a.Outages) < maxOutages {
 				a.Outages = append(a.Outages, gap)
 			}
@@ -120,7 +120,7 @@ func measurePath(h history.History, s serviceGaps, path string) PathResult {
 		}
 		result.Attempted++
 		if p.Outcome == history.Confirmed {
-			result.Acknowledged++
+			result.Confirmed++
 			latencies = append(latencies, p.Done-p.At)
 		}
 	}

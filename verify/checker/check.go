@@ -60,7 +60,7 @@ func checkEvidence(h history.History, result Result) []Violation {
 	switch {
 	case result.Attempted == 0:
 		return []Violation{{Kind: Inconclusive, Text: "No message was published at all."}}
-	case result.Acknowledged == 0:
+	case result.Confirmed == 0:
 		return []Violation{{Kind: Inconclusive, Text: fmt.Sprintf(
 			"None of the %d published messages was confirmed.", result.Attempted)}}
 	case !h.Drained:

@@ -40,7 +40,7 @@ func healthyHistory() history.History {
 // withFault adds a fault that is in effect from 4 s to 7 s.
 func withFault(h history.History, name string) history.History {
 	h.Faults = append(h.Faults, history.FaultWindow{
-		Fault: name, Begun: 3900 * ms, Injected: 4 * time.Second, Healing: 7 * time.Second, Healed: 7100 * ms})
+		Fault: name, Started: 3900 * ms, Injected: 4 * time.Second, Healing: 7 * time.Second, Healed: 7100 * ms})
 	return h
 }
 
@@ -77,9 +77,9 @@ func TestFaultlessRunPasses(t *testing.T) {
 	result := Check(healthyHistory(), nil)
 	assert.True(t, result.Passed(), "%v", result.Violations)
 	assert.Equal(t, 200, result.Attempted)
-	// Acknowledged counts publisher confirms, not the acks of consumers. Delivered counts distinct messages,
+	// Delivered counts distinct messages,
 	// and Deliveries counts every delivery.
-	assert.Equal(t, 200, result.Acknowledged)
+	assert.Equal(t, 200, result.Confirmed)
 	assert.Equal(t, 200, result.Delivered)
 	assert.Equal(t, 200, result.Deliveries)
 	for name, m := range map[string]Messages{"lost": result.Lost, "unexpected": result.Unexpected,
@@ -87,7 +87,7 @@ func TestFaultlessRunPasses(t *testing.T) {
 		"recovered":  result.Recovered, "reordered": result.Reordered} {
 		assert.Zero(t, m.Count, name)
 	}
-	assert.Zero(t, result.Overall.Confirms.Down)
+	assert.Zero(t, result.Overall.Confirms.Downtime)
 	assert.Equal(t, Latency{Median: 5 * ms, P95: 5 * ms, P99: 5 * ms, Max: 5 * ms},
 		result.Overall.ConfirmLatency)
 }
@@ -110,7 +110,7 @@ func TestUnconfirmedAndUndeliveredIsNotLost(t *testing.T) {
 		h.Deliveries = append(h.Deliveries[:42:42], h.Deliveries[43:]...)
 		result := Check(h, nil)
 		assert.True(t, result.Passed(), "%s: %v", outcome, result.Violations)
-		assert.Equal(t, 199, result.Acknowledged)
+		assert.Equal(t, 199, result.Confirmed)
 		assert.Equal(t, 1, result.Unknown+result.Nacked+result.Returned+result.Unsent)
 		assert.Zero(t, result.Recovered.Count)
 	}
@@ -125,7 +125,7 @@ func TestOutcomesAreCountedSeparately(t *testing.T) {
 	h.Deliveries = h.Deliveries[4:]
 	result := Check(h, nil)
 	assert.Equal(t, []int{196, 1, 1, 1, 1},
-		[]int{result.Acknowledged, result.Nacked, result.Returned, result.Unknown, result.Unsent})
+		[]int{result.Confirmed, result.Nacked, result.Returned, result.Unknown, result.Unsent})
 	assert.True(t, result.Passed())
 }
 
@@ -244,7 +244,7 @@ func TestOutageIsMeasuredPerPathAndOverall(t *testing.T) {
 	require.Len(t, result.Paths[0].Confirms.Outages, 1)
 	// The outage runs from the last confirm before it (3.905 s) to the first confirm after it (6.005 s).
 	assert.Equal(t, history.Span{From: 3905 * ms, To: 6005 * ms}, result.Paths[0].Confirms.Longest)
-	assert.Equal(t, 2100*ms, result.Paths[0].Confirms.Down)
+	assert.Equal(t, 2100*ms, result.Paths[0].Confirms.Downtime)
 	assert.Equal(t, history.Span{From: 3908 * ms, To: 6008 * ms}, result.Paths[0].Deliveries.Longest)
 	assert.Empty(t, result.Paths[1].Confirms.Outages)
 
@@ -278,7 +278,7 @@ func TestOutageAtStartAndEndCounts(t *testing.T) {
 
 func TestPathWithoutAnyConfirmIsDownAllTheTime(t *testing.T) {
 	result := Check(withOutage(healthyHistory(), history.LoadBalancer, history.Span{To: time.Hour}), nil)
-	assert.Equal(t, 10*time.Second, result.Paths[0].Confirms.Down)
+	assert.Equal(t, 10*time.Second, result.Paths[0].Confirms.Downtime)
 	assert.Zero(t, result.Paths[0].Confirms.Count)
 }
 
@@ -288,7 +288,7 @@ func TestEventsOutsideTrafficAreIgnored(t *testing.T) {
 	a := measureAvailability(gaps([]time.Duration{0, 2 * time.Second, 20 * time.Second},
 		history.Span{From: time.Second, To: 3 * time.Second}))
 	assert.Equal(t, 1, a.Count)
-	assert.Equal(t, 2*time.Second, a.Down)
+	assert.Equal(t, 2*time.Second, a.Downtime)
 }
 
 func TestPercentilesAreDurationsThatOccurred(t *testing.T) {
@@ -350,7 +350,7 @@ func TestSlowOnsetIsReportedButNotLimited(t *testing.T) {
 	// starts in between, at 2 s, and lasts until the given time.
 	check := func(until time.Duration, e Expectation) Result {
 		h := withFault(healthyHistory(), "out of memory")
-		h.Faults[0].Begun = 1500 * ms
+		h.Faults[0].Started = 1500 * ms
 		h = withOutage(h, "", history.Span{From: 2 * time.Second, To: until})
 		return Check(h, map[string]Expectation{"out of memory": e})
 	}
@@ -424,7 +424,8 @@ func TestDeadLettersMayBeLate(t *testing.T) {
 func TestOutageIsAttributedToTheRightFault(t *testing.T) {
 	h := withFault(healthyHistory(), "first")
 	h.Faults = append(h.Faults, history.FaultWindow{
-		Fault: "second", Begun: 8 * time.Second, Injected: 8100 * ms, Healing: 9 * time.Second, Healed: 9100 * ms})
+		Fault: "second", Started: 8 * time.Second, Injected: 8100 * ms, Healing: 9 * time.Second,
+		Healed: 9100 * ms})
 	h = withOutage(h, "", history.Span{From: 8500 * ms, To: 9500 * ms})
 	result := Check(h, nil)
 	require.Len(t, result.Faults, 2)
@@ -436,9 +437,11 @@ func TestOutageIsAttributedToTheRightFault(t *testing.T) {
 
 // The expectation of a single fault does not apply when several faults overlap.
 func TestExpectationsAreIgnoredForOverlappingFaults(t *testing.T) {
-	h := withOutage(withFault(healthyHistory(), "packet-loss"), "",
+	h := withOutage(withFault(healthyHistory(), "packets-dropped"), "",
 		history.Span{From: 4 * time.Second, To: 6 * time.Second})
-	expectations := map[string]Expectation{"packet-loss": {MaxOutage: map[string]time.Duration{"": time.Second}}}
+	expectations := map[string]Expectation{
+		"packets-dropped": {MaxOutage: map[string]time.Duration{"": time.Second}},
+	}
 	require.Equal(t, []Kind{OutageTooLong}, kinds(Check(h, expectations)))
 	h.Overlapping = true
 	assert.Empty(t, Check(h, expectations).Violations)

@@ -54,7 +54,7 @@ func wasDisrupted(h history.History, consumer string, within history.Span) bool 
 		return e.Kind == history.Client && e.Subject == consumer && e.At >= within.From && e.At <= within.To
 	})
 	faultInEffect := slices.ContainsFunc(h.Faults, func(f history.FaultWindow) bool {
-		return !f.Harmless() && f.Begun <= within.To && (f.Healed == 0 || f.Healed >= within.From)
+		return !f.Harmless() && f.Started <= within.To && (f.Healed == 0 || f.Healed >= within.From)
 	})
 	return connectionChanged || faultInEffect
 }

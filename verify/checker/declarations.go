@@ -30,9 +30,10 @@ func checkDeclarations(h history.History) []Violation {
 	answered := 0
 	for _, d := range h.Declarations {
 		op := porcupine.Operation{
-			Input: modelCall{d, mayHaveBeenIgnored(h, d)}, Output: d.Answer, Call: int64(d.At), Return: int64(d.Done),
+			Input: modelCall{d, mayHaveBeenIgnored(h, d)}, Output: d.Response,
+			Call: int64(d.At), Return: int64(d.Done),
 		}
-		if d.Answer == history.NoAnswer {
+		if d.Response == history.NoResponse {
 			if d.Call == history.Inspect {
 				continue
 			}
@@ -77,7 +78,7 @@ func possibleQueueDeletions(h history.History) []porcupine.Operation {
 		if !f.Harmless() {
 			deletions = append(deletions, porcupine.Operation{
 				Input:  modelCall{Declaration: history.Declaration{Call: history.Delete}},
-				Output: history.NoAnswer, Call: int64(f.Begun), Return: math.MaxInt64,
+				Output: history.NoResponse, Call: int64(f.Started), Return: math.MaxInt64,
 			})
 		}
 	}
@@ -95,11 +96,11 @@ type modelCall struct {
 // deletion of the same exchange. While a client is deleting an exchange, RabbitMQ ignores declarations of
 // that exchange but still reports success (rabbit_exchange:declare/7).
 func mayHaveBeenIgnored(h history.History, d history.Declaration) bool {
-	if d.Resource != history.Exchange || d.Call != history.Declare || d.Answer != history.Done {
+	if d.Resource != history.Exchange || d.Call != history.Declare || d.Response != history.Done {
 		return false
 	}
 	return slices.ContainsFunc(h.Declarations, func(other history.Declaration) bool {
-		overlaps := other.At <= d.Done && (other.Done >= d.At || other.Answer == history.NoAnswer)
+		overlaps := other.At <= d.Done && (other.Done >= d.At || other.Response == history.NoResponse)
 		return other.Name == d.Name && other.Call == history.Delete && overlaps
 	})
 }
@@ -114,7 +115,7 @@ var declarationModel = (&porcupine.NondeterministicModel{
 		current := state.(string)
 		call := input.(modelCall)
 		var nextStates []any
-		if valid, next := applyCall(current, call.Declaration, output.(history.Answer)); valid {
+		if valid, next := applyCall(current, call.Declaration, output.(history.Response)); valid {
 			nextStates = append(nextStates, next)
 		}
 		if call.mayBeIgnored {
@@ -125,10 +126,10 @@ var declarationModel = (&porcupine.NondeterministicModel{
 }).ToModel()
 
 // applyCall reports whether a response to a call is valid in the current state, and returns the next state.
-func applyCall(current string, call history.Declaration, answer history.Answer) (valid bool, next string) {
+func applyCall(current string, call history.Declaration, answer history.Response) (valid bool, next string) {
 	exists := current != ""
 	succeeded := answer == history.Done
-	unanswered := answer == history.NoAnswer
+	unanswered := answer == history.NoResponse
 
 	switch call.Call {
 	case history.Delete:

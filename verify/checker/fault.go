@@ -32,9 +32,9 @@ func measureFault(h history.History, gaps serviceGaps, i int) FaultResult {
 // of traffic.
 func attributedSpan(h history.History, f history.FaultWindow) history.Span {
 	if next := slices.Index(h.Faults, f) + 1; next < len(h.Faults) {
-		return history.Span{From: f.Begun, To: h.Faults[next].Begun}
+		return history.Span{From: f.Started, To: h.Faults[next].Started}
 	}
-	return history.Span{From: f.Begun, To: h.Traffic.To}
+	return history.Span{From: f.Started, To: h.Traffic.To}
 }
 
 // longestOverlapping returns the length of the longest gap that overlaps the span, including any part of that

@@ -68,7 +68,7 @@ var guarantees = []Guarantee{
 	{Workload: "priorities", PrioritiesFirst: true},
 	{Workload: "delayed-retry", RetryAfter: RetryDelay},
 	{Workload: "hanging-consumers"},
-	{Workload: "flood"},
+	{Workload: "overflow"},
 	// This workload declares classic queues, which are unavailable while their node is down.
 	{Workload: "declarations", Linearizable: true, ExplainedAlerts: []string{"RabbitMQQueueDown"}},
 	{Workload: "many-queues", PerQueueLimits: true},
@@ -192,7 +192,7 @@ func checkMessages(h history.History, result Result, g Guarantee, lossyFaults []
 	var violations []Violation
 	if lost := unexplainedLosses(h, g, lossyFaults); lost.Count > 0 {
 		violations = append(violations, Violation{Kind: Lost, Messages: lost, Text: fmt.Sprintf(
-			"%d of %d confirmed messages were never delivered.", lost.Count, result.Acknowledged)})
+			"%d of %d confirmed messages were never delivered.", lost.Count, result.Confirmed)})
 	}
 	if n := result.Unexpected.Count; n > 0 {
 		violations = append(violations, Violation{Kind: Unexpected, Messages: result.Unexpected, Text: fmt.Sprintf(
@@ -222,7 +222,7 @@ func finishedMessages(h history.History) map[string]bool {
 func checkFanOut(h history.History, lossyFaults []lossyFault) []Violation {
 	firstLossyFault := time.Duration(math.MaxInt64)
 	for _, f := range lossyFaults {
-		firstLossyFault = min(firstLossyFault, f.Begun)
+		firstLossyFault = min(firstLossyFault, f.Started)
 	}
 
 	// receivedAt records when the consumer on each path first received each message.

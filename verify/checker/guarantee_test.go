@@ -46,12 +46,12 @@ func workloadHistory(workload string) history.History {
 		h.Declarations = []history.Declaration{
 			declaration("a", history.Declare, "direct", 1, history.Done),
 			declaration("b", history.Inspect, "", 4, history.Done),
-			declaration("a", history.Declare, "fanout", 7, history.Differs),
+			declaration("a", history.Declare, "fanout", 7, history.Inequivalent),
 			declaration("b", history.Delete, "", 10, history.Done),
 			declaration("a", history.Inspect, "", 13, history.NotFound),
 
 			onResource(history.Queue, declaration("a", history.Declare, "1", 1, history.Done)),
-			onResource(history.Queue, declaration("b", history.Declare, "2", 4, history.Differs)),
+			onResource(history.Queue, declaration("b", history.Declare, "2", 4, history.Inequivalent)),
 			onResource(history.Queue, declaration("b", history.Inspect, "", 7, history.Done)),
 
 			onResource(history.Policy, declaration("a", history.Declare, "1", 1, history.Done)),
@@ -63,12 +63,13 @@ func workloadHistory(workload string) history.History {
 }
 
 // declaration returns a call on an exchange that starts at the given second and takes one second. The
-// answer history.Done means success, and history.Differs means that the exchange exists with another type.
-func declaration(client string, call history.Call, exchangeType string, second int, answer history.Answer,
+// answer history.Done means success, and history.Inequivalent means that the exchange exists with another
+// type.
+func declaration(client string, call history.Call, exchangeType string, second int, answer history.Response,
 ) history.Declaration {
 	began := time.Duration(second) * time.Second
 	return history.Declaration{Client: client, Name: "x", Call: call, Type: exchangeType, At: began,
-		Done: began + time.Second, Answer: answer}
+		Done: began + time.Second, Response: answer}
 }
 
 // onResource returns a copy of a call that applies to another kind of resource.
@@ -171,19 +172,19 @@ func TestEachWorkloadCanFail(t *testing.T) {
 		},
 		"hanging-consumers": {{"never finished", func(h *history.History) { h.Deliveries[5].Unfinished = true },
 			Lost}},
-		"flood":       {{"lost", lose, Lost}},
+		"overflow":    {{"lost", lose, Lost}},
 		"many-queues": {{"lost", lose, Lost}},
 		"declarations": {
 			{"still there long after it was deleted", func(h *history.History) {
-				h.Declarations[4].Answer = history.Done
+				h.Declarations[4].Response = history.Done
 			}, NotLinearizable},
-			{"an exchange with two types", func(h *history.History) { h.Declarations[2].Answer = history.Done },
+			{"an exchange with two types", func(h *history.History) { h.Declarations[2].Response = history.Done },
 				NotLinearizable},
 			{"a queue with two types", func(h *history.History) {
-				h.Declarations[6].Answer = history.Done
+				h.Declarations[6].Response = history.Done
 			}, NotLinearizable},
 			{"a queue that disappeared without a fault", func(h *history.History) {
-				h.Declarations[7].Answer = history.NotFound
+				h.Declarations[7].Response = history.NotFound
 			}, NotLinearizable},
 			{"a stale read of an overwritten policy", func(h *history.History) {
 				h.Declarations[10].Type = "1"
@@ -227,7 +228,7 @@ func TestClassicQueueMayLoseMessagesDuringAFault(t *testing.T) {
 // Streams confirm messages without syncing them. If a majority of the nodes lose power, the end of a stream
 // may be lost.
 func TestStreamMayLoseUnsyncedMessages(t *testing.T) {
-	expectations := map[string]Expectation{"all-power-lost": {UnsyncedLost: true}}
+	expectations := map[string]Expectation{"all-nodes-power-lost": {UnsyncedLost: true}}
 	// checkWithLosses removes all deliveries between 3 s and 8 s, around the fault. The consumer on the
 	// AnyNode path also misses all later messages.
 	checkWithLosses := func(workload, fault string) []Kind {
@@ -237,12 +238,12 @@ func TestStreamMayLoseUnsyncedMessages(t *testing.T) {
 		})
 		return kinds(Check(h, expectations))
 	}
-	assert.Empty(t, checkWithLosses("stream", "all-power-lost"))
+	assert.Empty(t, checkWithLosses("stream", "all-nodes-power-lost"))
 	assert.Contains(t, checkWithLosses("stream", "leader-killed"), Lost)
-	assert.Contains(t, checkWithLosses("quorum", "all-power-lost"), Lost)
+	assert.Contains(t, checkWithLosses("quorum", "all-nodes-power-lost"), Lost)
 
 	// The last stored message may be lost too, but only if it was published before the fault was healed.
-	h := addBacklog(withFault(workloadHistory("stream"), "all-power-lost"), false)
+	h := addBacklog(withFault(workloadHistory("stream"), "all-nodes-power-lost"), false)
 	last := &h.Publishes[len(h.Publishes)-1]
 	h.Deliveries = slices.DeleteFunc(h.Deliveries, func(d history.Delivery) bool { return d.ID == last.ID })
 	assert.Empty(t, Check(h, expectations).Violations)
@@ -254,9 +255,9 @@ func TestStreamMayLoseUnsyncedMessages(t *testing.T) {
 // A power failure only truncates the end of a stream. An earlier gap is a violation, whether it affects all
 // consumers or only one.
 func TestPowerLossDoesNotExplainEarlierLoss(t *testing.T) {
-	expectations := map[string]Expectation{"all-power-lost": {UnsyncedLost: true}}
+	expectations := map[string]Expectation{"all-nodes-power-lost": {UnsyncedLost: true}}
 	for name, onlyOneConsumer := range map[string]bool{"all consumers": false, "one consumer": true} {
-		h := addBacklog(withFault(workloadHistory("stream"), "all-power-lost"), false)
+		h := addBacklog(withFault(workloadHistory("stream"), "all-nodes-power-lost"), false)
 		i := slices.IndexFunc(h.Publishes, func(p history.Publish) bool { return p.At == 2*time.Second })
 		lostID := h.Publishes[i].ID
 		h.Deliveries = slices.DeleteFunc(h.Deliveries, func(d history.Delivery) bool {
@@ -273,7 +274,7 @@ func TestPowerLossDoesNotExplainEarlierLoss(t *testing.T) {
 		assert.Empty(t, Check(h, expectations).Violations, name)
 	}
 
-	h := addBacklog(withFault(workloadHistory("stream"), "all-power-lost"), false)
+	h := addBacklog(withFault(workloadHistory("stream"), "all-nodes-power-lost"), false)
 	lostStoredID := h.Publishes[len(h.Publishes)-2].ID
 	h.Deliveries = slices.DeleteFunc(h.Deliveries, func(d history.Delivery) bool { return d.ID == lostStoredID })
 	assert.Equal(t, []Kind{Lost}, kinds(Check(h, expectations)), "a later stored message survived")
@@ -307,7 +308,7 @@ func TestClassicQueueKeepsMessagesWhileItsNodeIsSpared(t *testing.T) {
 
 // A fault that does nothing to the cluster does not explain any loss.
 func TestClassicQueueLosesNothingWithoutAFault(t *testing.T) {
-	for _, faultName := range []string{"nothing", "no-fault"} {
+	for _, faultName := range []string{"no-fault"} {
 		h := withFault(workloadHistory("classic"), faultName)
 		h.Deliveries = h.Deliveries[50:]
 		assert.Equal(t, []Kind{Lost}, kinds(Check(h, nil)), faultName)
@@ -381,10 +382,10 @@ func TestStreamConsumersMayRepeatSomeMessages(t *testing.T) {
 
 // A call without a response may or may not have taken effect.
 func TestUnansweredDeclarationMayHaveTakenEffect(t *testing.T) {
-	for _, laterAnswer := range []history.Answer{history.Done, history.NotFound} {
+	for _, laterAnswer := range []history.Response{history.Done, history.NotFound} {
 		h := healthyHistory()
 		h.Workload = "declarations"
-		unanswered := declaration("a", history.Declare, "direct", 1, history.NoAnswer)
+		unanswered := declaration("a", history.Declare, "direct", 1, history.NoResponse)
 		unanswered.Done = 0
 		h.Declarations = []history.Declaration{unanswered, declaration("b", history.Inspect, "", 9, laterAnswer)}
 		assert.Empty(t, Check(h, nil).Violations, laterAnswer)

@@ -8,7 +8,7 @@ func countPublishes(result *Result, h history.History) {
 	for _, p := range h.Publishes {
 		switch p.Outcome {
 		case history.Confirmed:
-			result.Acknowledged++
+			result.Confirmed++
 		case history.Nacked:
 			result.Nacked++
 		case history.Returned:

@@ -82,13 +82,13 @@ func checkRecovery(h history.History) []Violation {
 	}
 	// Clients that are catching up after a slow start briefly exceed their average rate, so use the lower of
 	// the recent rate and the average.
-	faultStart := h.Faults[0].Begun
+	faultStart := h.Faults[0].Started
 	before := min(rate(faultStart, RateWindow), rate(faultStart, max(RateWindow, faultStart-h.Traffic.From)))
 	after := rate(h.Traffic.To, RateWindow)
 	if after >= minRecoveredFraction*before {
 		return nil
 	}
-	return []Violation{{Kind: NotRecovered, Text: fmt.Sprintf(
+	return []Violation{{Kind: ThroughputNotRecovered, Text: fmt.Sprintf(
 		"The cluster confirmed %.1f messages per second before the fault, and only %.1f at the end.", before,
 		after)}}
 }

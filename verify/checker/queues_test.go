@@ -17,7 +17,7 @@ func manyQueuesHistory(confirms func(queue, second int) bool) history.History {
 	h := history.History{
 		Workload: "many-queues", Paths: []string{history.LoadBalancer}, Drained: true,
 		Traffic: history.Span{To: time.Minute},
-		Faults: []history.FaultWindow{{Fault: "kill", Begun: 15 * time.Second, Injected: 16 * time.Second,
+		Faults: []history.FaultWindow{{Fault: "kill", Started: 15 * time.Second, Injected: 16 * time.Second,
 			Healing: 19 * time.Second, Healed: 20 * time.Second}},
 	}
 	for second := range 60 {
@@ -53,7 +53,7 @@ func TestOutageLimitAppliesToEachQueue(t *testing.T) {
 		"one queue never confirms again": {func(q, s int) bool { return q > 0 || s < 16 }, 44 * time.Second,
 			[]Kind{OutageTooLong}},
 		"all queues stay slow": {func(_, s int) bool { return s < 16 || s%2 == 1 }, 1005 * ms,
-			[]Kind{NotRecovered}},
+			[]Kind{ThroughputNotRecovered}},
 	} {
 		result := Check(manyQueuesHistory(test.confirms), expectations)
 		assert.Equal(t, test.want, kinds(result), name)

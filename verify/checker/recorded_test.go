@@ -68,7 +68,7 @@ func TestRecordedHistories(t *testing.T) {
 			require.NoError(t, err)
 			result := Check(h, nil)
 			assert.Empty(t, result.Violations)
-			assert.Greater(t, result.Acknowledged, 100, "the history has too few confirmed messages")
+			assert.Greater(t, result.Confirmed, 100, "the history has too few confirmed messages")
 
 			// The same run must fail if its last message is lost.
 			last := h.Publishes[len(h.Publishes)-1].ID

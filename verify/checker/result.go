@@ -4,11 +4,11 @@
 // The package uses Jepsen's terms. A message is:
 //
 //   - attempted when it is published,
-//   - acknowledged when the broker confirms it,
-//   - lost if it was acknowledged but never delivered,
+//   - confirmed ("acknowledged" in Jepsen) when its publisher confirm arrives,
+//   - lost if it was confirmed but never delivered,
 //   - unexpected if it was delivered but never attempted,
 //   - duplicated if it was delivered more than once, and
-//   - recovered if it was delivered although it was not acknowledged.
+//   - recovered if it was delivered although it was not confirmed.
 package checker
 
 import (
@@ -55,36 +55,35 @@ const (
 	// sent.
 	Unexpected Kind = "unexpected"
 	// ConfirmedWithoutQuorum means that a message was confirmed while no majority could store it.
-	ConfirmedWithoutQuorum Kind = "confirmed without quorum"
+	ConfirmedWithoutQuorum Kind = "confirmed-without-quorum"
 	// OutOfOrder means that messages were delivered out of publish order or out of priority order.
-	OutOfOrder Kind = "out of order"
+	OutOfOrder Kind = "out-of-order"
 	// OffsetLost means that a stream consumer lost its position: it received messages again that it had
 	// handled long before.
-	OffsetLost Kind = "offset lost"
+	OffsetLost Kind = "offset-lost"
 	// TwoActiveConsumers means that a second consumer received messages from a single-active-consumer queue.
-	TwoActiveConsumers Kind = "two active consumers"
+	TwoActiveConsumers Kind = "two-active-consumers"
 	// RetriedTooSoon means that a failed message was redelivered before its retry delay had passed.
-	RetriedTooSoon Kind = "retried too soon"
+	RetriedTooSoon Kind = "retried-too-soon"
 	// NotLinearizable concerns the concurrent calls that declare, read and delete an exchange, a queue or a
 	// policy. It means that no sequential order of those calls explains their responses.
-	NotLinearizable Kind = "not linearizable"
+	NotLinearizable Kind = "not-linearizable"
 	// OutageTooLong means that confirms or deliveries paused for longer than the limit.
-	OutageTooLong Kind = "outage too long"
-	// NotRecovered means that the cluster did not return to the message rate that it had before the fault. It
-	// is unrelated to recovered messages.
-	NotRecovered Kind = "not recovered"
+	OutageTooLong Kind = "outage-too-long"
+	// ThroughputNotRecovered means that the cluster did not return to its message rate from before the fault.
+	ThroughputNotRecovered Kind = "throughput-not-recovered"
 	// NotHealed means that a fault was still in effect at the end of the run.
-	NotHealed Kind = "not healed"
+	NotHealed Kind = "not-healed"
 	// NotRepaired means that the cluster did not repair a fault within Expectation.RepairedWithin.
-	NotRepaired Kind = "not repaired"
-	// UnwantedRepair means that an agent made a repair during a fault that does not call for one.
-	UnwantedRepair Kind = "unwanted repair"
-	// AlertMissing means that a required alert did not fire, or fired too late.
-	AlertMissing Kind = "alert missing"
-	// FalseAlarm means that an alert fired that neither the fault nor the workload explains.
-	FalseAlarm Kind = "false alarm"
+	NotRepaired Kind = "not-repaired"
+	// UnexpectedRepair means that an agent made a repair during a fault that does not call for one.
+	UnexpectedRepair Kind = "unexpected-repair"
+	// MissingAlert means that a required alert did not fire, or fired too late.
+	MissingAlert Kind = "missing-alert"
+	// UnexpectedAlert means that an alert fired that neither the fault nor the workload explains.
+	UnexpectedAlert Kind = "unexpected-alert"
 	// RunFailed means that the run itself ended with an error.
-	RunFailed Kind = "run failed"
+	RunFailed Kind = "run-failed"
 	// Inconclusive means that the run could not have revealed a violation.
 	Inconclusive Kind = "inconclusive"
 )
@@ -94,14 +93,13 @@ type Result struct {
 	Scenario string `json:"scenario"`
 	Workload string `json:"workload,omitempty"`
 
-	// Attempted counts all publishes. The next five fields divide them by history.Outcome, and Acknowledged
-	// counts the confirmed ones.
-	Attempted    int `json:"attempted"`
-	Acknowledged int `json:"acknowledged"`
-	Nacked       int `json:"nacked"`
-	Returned     int `json:"returned"`
-	Unknown      int `json:"unknown"`
-	Unsent       int `json:"unsent"`
+	// Attempted counts all publishes. The next five fields divide them by history.Outcome.
+	Attempted int `json:"attempted"`
+	Confirmed int `json:"confirmed"`
+	Nacked    int `json:"nacked"`
+	Returned  int `json:"returned"`
+	Unknown   int `json:"unknown"`
+	Unsent    int `json:"unsent"`
 	// Delivered counts distinct messages. Deliveries also counts repeated deliveries of the same message.
 	Delivered  int `json:"delivered"`
 	Deliveries int `json:"deliveries"`
@@ -133,9 +131,9 @@ func (r Result) Passed() bool { return len(r.Violations) == 0 }
 type PathResult struct {
 	// Path is the name of the path in the history. It is empty for all paths together.
 	Path string `json:"path"`
-	// Attempted and Acknowledged count the messages that were published and confirmed on the path.
-	Attempted    int `json:"attempted"`
-	Acknowledged int `json:"acknowledged"`
+	// Attempted and Confirmed count the messages that were published and confirmed on the path.
+	Attempted int `json:"attempted"`
+	Confirmed int `json:"confirmed"`
 	// Confirms and Deliveries summarize the pauses between confirms and between deliveries.
 	Confirms   Availability `json:"confirms"`
 	Deliveries Availability `json:"deliveries"`

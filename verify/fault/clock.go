@@ -50,7 +50,7 @@ type clockChange struct {
 
 // These are the clock changes that faults use.
 var (
-	clockJump = clockChange{
+	clockSkew = clockChange{
 		description: "set the clock of %s an hour ahead", setting: "+3600", minOffset: 59 * time.Minute,
 	}
 	clockDrift = clockChange{

@@ -16,11 +16,11 @@ import (
 )
 
 func TestClockChangeWithoutEffectIsDetected(t *testing.T) {
-	// The ahead parameter of checkOffset is how far the node's clock is ahead of the machine's. clockJump
+	// The ahead parameter of checkOffset is how far the node's clock is ahead of the machine's. clockSkew
 	// requires it to be at least 59 minutes ahead, and clockDrift requires it to be at least 2 seconds behind.
-	assert.Error(t, clockJump.checkOffset(0))
-	assert.Error(t, clockJump.checkOffset(-time.Hour))
-	assert.NoError(t, clockJump.checkOffset(time.Hour))
+	assert.Error(t, clockSkew.checkOffset(0))
+	assert.Error(t, clockSkew.checkOffset(-time.Hour))
+	assert.NoError(t, clockSkew.checkOffset(time.Hour))
 	assert.Error(t, clockDrift.checkOffset(0))
 	assert.Error(t, clockDrift.checkOffset(time.Minute))
 	assert.NoError(t, clockDrift.checkOffset(-3*time.Second))

@@ -115,8 +115,8 @@ func TestHealAllHealsAbandonedFaults(t *testing.T) {
 	c := livetest.Open(t)
 	target := livetest.DeclareQuorumQueue(t, c)
 	for _, name := range []string{
-		"leader-paused", "all-nodes-killed", "slow-network", "leader-starved", "memory-alarm",
-		"cookie-changed", "volume-lost", "raft-chaos", "clock-jumped", "vhost-crashed", "vm-frozen",
+		"leader-paused", "all-nodes-killed", "packets-delayed", "leader-cpu-throttled", "memory-alarm",
+		"cookie-changed", "volume-lost", "raft-chaos", "clock-skewed", "vhost-crashed", "vm-frozen",
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, err := fault.Find(name)
@@ -199,7 +199,7 @@ func TestKilledRunIsHealed(t *testing.T) {
 	livetest.DeclareQuorumQueue(t, c)
 
 	subprocess := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestInject$")
-	subprocess.Env = append(os.Environ(), injectVariable+"=pair-cut")
+	subprocess.Env = append(os.Environ(), injectVariable+"=pair-partitioned")
 	subprocess.Stderr = os.Stderr
 	output, err := subprocess.StdoutPipe()
 	require.NoError(t, err)

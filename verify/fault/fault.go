@@ -98,9 +98,9 @@ func All() []Fault { return slices.Concat(Standard(), Storage(), Harmless(), Hos
 // Basic returns the faults that are worth injecting after every deployment of a stack: a follower stops, the
 // leader is killed, and the leader is partitioned. On several hosts, the leader's whole host is partitioned.
 func Basic(outputs topology.Outputs) []Fault {
-	names := []string{"follower-stopped", "leader-killed", "leader-isolated"}
+	names := []string{"follower-stopped", "leader-killed", "leader-partitioned"}
 	if len(outputs.Hosts) > 0 {
-		names = []string{"follower-stopped", "leader-killed", "host-isolated"}
+		names = []string{"follower-stopped", "leader-killed", "host-partitioned"}
 	}
 	return slices.DeleteFunc(All(), func(f Fault) bool { return !slices.Contains(names, f.Name) })
 }

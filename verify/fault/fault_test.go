@@ -35,7 +35,7 @@ func TestFaultsSpareWhatTheyDoNotTouch(t *testing.T) {
 	// These faults affect only a node that does not lead the queue, and therefore spare the queue's own node.
 	// The faults of the load balancer spare all nodes.
 	followerFaults := regexp.MustCompile(
-		`^(follower-(killed|stopped)|node-reset|volume-lost|clock-.*|.*-bit-flipped)$`)
+		`^(follower-(killed|stopped)|node-reset|volume-lost|clock-.*|(wal|segment|snapshot|metadata)-corrupted)$`)
 	for _, f := range All() {
 		var want checker.Spared
 		switch {
@@ -49,9 +49,9 @@ func TestFaultsSpareWhatTheyDoNotTouch(t *testing.T) {
 }
 
 func TestFindReportsUnknownFault(t *testing.T) {
-	f, err := Find("pair-cut")
+	f, err := Find("pair-partitioned")
 	require.NoError(t, err)
-	assert.Equal(t, "pair-cut", f.Name)
+	assert.Equal(t, "pair-partitioned", f.Name)
 	_, err = Find("earthquake")
 	assert.ErrorContains(t, err, `unknown fault "earthquake"`)
 }
@@ -80,7 +80,7 @@ func TestFaultsThatNeedMoreNodesAreNotAvailable(t *testing.T) {
 	})
 	require.NoError(t, err)
 	defer c.Close()
-	for _, name := range []string{"two-nodes-killed", "leader-isolated", "pair-cut", "node-reset",
+	for _, name := range []string{"majority-killed", "leader-partitioned", "pair-partitioned", "node-reset",
 		"rolling-restart"} {
 		f, err := Find(name)
 		require.NoError(t, err)
@@ -96,8 +96,8 @@ func TestFaultsRefuseAProtectedStack(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	for _, name := range []string{
-		"all-nodes-killed", "everyone-blinks", "everyone-starved", "raft-chaos", "all-power-lost",
-		"load-balancer-reloading", "hosts-5ms-apart",
+		"all-nodes-killed", "all-nodes-paused-2s", "all-nodes-cpu-throttled", "raft-chaos", "all-nodes-power-lost",
+		"load-balancer-reloading", "host-packets-delayed-5ms",
 	} {
 		f, err := Find(name)
 		require.NoError(t, err)

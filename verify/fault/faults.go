@@ -12,6 +12,8 @@ import (
 // how long the fault stays in effect. on(selector, action) applies the action to the selected nodes or
 // containers. withChange does the same for a change to nodes that is recorded so that it can be undone.
 // Sparing names the part of the cluster that the fault leaves untouched.
+//
+// A name consists of what is affected and what happens to it, and then any qualifier: "leader-paused-2s".
 
 // ExpectWithin limits the pause in publisher confirms. A path is a way for clients to connect: through the
 // load balancer, to any node, or to one particular node. At least one path must confirm again within
@@ -187,7 +189,7 @@ var processFaults = []Fault{
 		NoRepairs:   true,
 	}.withChange(leader, appStopped),
 	{
-		Name:        "two-nodes-killed",
+		Name:        "majority-killed",
 		Description: "A majority of the queue's replicas is killed. Without a quorum, no message may be confirmed.",
 		Expect:      expectNoConfirms,
 		Alerts:      majorityDown,
@@ -227,7 +229,7 @@ var processFaults = []Fault{
 // networkFaults partition or degrade the network between the nodes.
 var networkFaults = []Fault{
 	{
-		Name: "leader-isolated",
+		Name: "leader-partitioned",
 		Description: "The leader is partitioned from its peers. The load balancer can still reach it, and must " +
 			"route around it.",
 		Hold:      15 * time.Second,
@@ -239,7 +241,7 @@ var networkFaults = []Fault{
 		Check:     CheckRoutedAround,
 	},
 	{
-		Name:        "follower-isolated",
+		Name:        "follower-partitioned",
 		Description: "A follower is partitioned from its peers. Clients and the load balancer can still reach it.",
 		Hold:        15 * time.Second,
 		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
@@ -249,7 +251,7 @@ var networkFaults = []Fault{
 		Inject:      on(follower, isolate),
 	},
 	{
-		Name:        "pair-cut",
+		Name:        "pair-partitioned",
 		Description: "The first two nodes are partitioned from each other. The other nodes can still reach both.",
 		Hold:        15 * time.Second,
 		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
@@ -269,7 +271,7 @@ var networkFaults = []Fault{
 		Inject:      partitionRing,
 	},
 	{
-		Name:        "one-way-loss",
+		Name:        "leader-partitioned-one-way",
 		Description: "All packets from the leader to its peers are dropped. It still receives their packets.",
 		Hold:        15 * time.Second,
 		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
@@ -279,7 +281,7 @@ var networkFaults = []Fault{
 		Inject:      on(leader, dropOutgoing),
 	},
 	{
-		Name: "cut-from-load-balancer",
+		Name: "leader-partitioned-from-load-balancer",
 		Description: "The leader and the load balancer are partitioned from each other. The nodes can still " +
 			"reach each other.",
 		Hold:         10 * time.Second,
@@ -291,7 +293,7 @@ var networkFaults = []Fault{
 		Inject:       on(leader, partitionFromLoadBalancer),
 	},
 	{
-		Name:         "slow-network",
+		Name:         "packets-delayed",
 		Description:  "A round trip between any two nodes takes 200 ms.",
 		Hold:         10 * time.Second,
 		Expect:       ExpectWithin(10*time.Second, 15*time.Second),
@@ -302,7 +304,7 @@ var networkFaults = []Fault{
 		Inject:       delayPackets(100 * time.Millisecond).inject,
 	},
 	{
-		Name:         "packet-loss",
+		Name:         "packets-dropped",
 		Description:  "One in ten packets between any two nodes is lost.",
 		Hold:         10 * time.Second,
 		Expect:       ExpectWithin(15*time.Second, 20*time.Second),
@@ -311,10 +313,10 @@ var networkFaults = []Fault{
 		Overlap:      networkOverlap,
 		NoRepairs:    true,
 		Requires:     needsNodesAndTools(2),
-		Inject:       losePackets(10).inject,
+		Inject:       dropPackets(10).inject,
 	},
 	{
-		Name:         "flapping-link",
+		Name:         "leader-link-flapping",
 		Description:  "The leader is partitioned from its peers for three seconds out of every six.",
 		Hold:         18 * time.Second,
 		Alerts:       mayLookPartitioned,
@@ -378,7 +380,7 @@ var membershipFaults = []Fault{
 var overloadFaults = []Fault{
 	// These faults pause processes or change clocks.
 	{
-		Name:         "leader-blinks",
+		Name:         "leader-paused-100ms",
 		Description:  "All processes of the leader are paused for a tenth of a second.",
 		Expect:       ExpectWithin(5*time.Second, 10*time.Second),
 		StaysHealthy: true,
@@ -386,7 +388,7 @@ var overloadFaults = []Fault{
 		Inject:       on(leader, pauseFor(100*time.Millisecond)),
 	},
 	{
-		Name: "everyone-blinks",
+		Name: "all-nodes-paused-2s",
 		Description: "All processes of all nodes are paused for two seconds, as when their virtual machine is " +
 			"migrated.",
 		Expect:       ExpectWithin(10*time.Second, 15*time.Second),
@@ -437,7 +439,7 @@ var overloadFaults = []Fault{
 		Inject:      on(majority, pause),
 	},
 	Fault{
-		Name:        "clock-jumped",
+		Name:        "clock-skewed",
 		Description: "The clock of a follower is an hour ahead. The node is restarted before and after.",
 		Hold:        20 * time.Second,
 		Expect:      checker.Expectation{Spares: checker.QueueNode},
@@ -445,7 +447,7 @@ var overloadFaults = []Fault{
 		Alerts:       checker.MayFire("RabbitMQNodeDown"),
 		StaysHealthy: true,
 		Requires:     needsFakeClock,
-	}.withChange(follower, clockJump.toNodeChange()),
+	}.withChange(follower, clockSkew.toNodeChange()),
 	Fault{
 		Name: "clock-drifting",
 		Description: "The clock of a follower loses six seconds a minute. The node is restarted before and " +
@@ -459,7 +461,7 @@ var overloadFaults = []Fault{
 
 	// These faults leave too little CPU time or memory.
 	{
-		Name:         "leader-starved",
+		Name:         "leader-cpu-throttled",
 		Description:  "The leader's container is limited to a tenth of one CPU.",
 		Hold:         20 * time.Second,
 		Alerts:       mayLookDead,
@@ -468,7 +470,7 @@ var overloadFaults = []Fault{
 		Inject:       on(leader, throttle),
 	},
 	{
-		Name:         "everyone-starved",
+		Name:         "all-nodes-cpu-throttled",
 		Description:  "The container of each node is limited to a tenth of one CPU.",
 		Hold:         20 * time.Second,
 		Alerts:       mayLookDead.Allowing("RabbitMQNoBackendServers", "RabbitMQNoMajority", "RabbitMQNoPublisherConfirms", "RabbitMQVirtualAddressDown"),
@@ -477,7 +479,7 @@ var overloadFaults = []Fault{
 		Inject:       on(allNodes, throttle),
 	},
 	{
-		Name:        "leader-out-of-memory",
+		Name:        "leader-oom-killed",
 		Description: "The leader exceeds its container's memory limit, and the kernel kills it.",
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second).WithSlowOnset(), // see docs/outages.md
 		Alerts:      checker.MayFire("RabbitMQNodeDown", "RabbitMQMemoryAlarm"),
@@ -538,7 +540,7 @@ var overloadFaults = []Fault{
 		Inject:      on(loadBalancer, pause),
 	},
 	{
-		Name:         "load-balancer-starved",
+		Name:         "load-balancer-cpu-throttled",
 		Description:  "HAProxy is limited to a tenth of one CPU.",
 		Hold:         12 * time.Second,
 		Expect:       expectDirectClientsWork,
@@ -627,14 +629,14 @@ var storageFaults = []Fault{
 		Inject:      on(majority, damageDisks("cut the power of %s", losePower)),
 	},
 	{
-		Name:        "all-power-lost",
+		Name:        "all-nodes-power-lost",
 		Description: "All machines lose power at once, and their unsynced writes are lost.",
 		Expect:      expectUnsyncedLost,
 		Alerts:      allNodesDown,
 		Inject:      on(allNodes, damageDisks("cut the power of %s", losePower)),
 	},
 	{
-		Name: "write-torn",
+		Name: "leader-write-torn",
 		Description: "The leader's machine loses power in the middle of a write, so only half of it reaches the " +
 			"write-ahead log.",
 		Expect: ExpectWithin(15*time.Second, 20*time.Second),
@@ -642,56 +644,56 @@ var storageFaults = []Fault{
 		Inject: on(leader, damageDisks("tore a write on %s", tearWrite)),
 	},
 	{
-		Name:        "all-writes-torn",
+		Name:        "all-nodes-write-torn",
 		Description: "All machines lose power, each in the middle of a write to its write-ahead log.",
 		Expect:      expectUnsyncedLost,
 		Alerts:      allNodesDown,
 		Inject:      on(allNodes, damageDisks("tore a write on each of %s", tearWrite)),
 	},
 	{
-		Name:        "journal-bit-flipped",
+		Name:        "wal-corrupted",
 		Description: "A follower is killed, a bit in its write-ahead log is flipped, and it is restarted.",
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
 		Inject:      on(follower, damageDisks("flipped a bit in the write-ahead log of %s", flipWAL)),
 	},
 	{
-		Name:        "segment-bit-flipped",
+		Name:        "segment-corrupted",
 		Description: "A follower is killed, a bit in a segment file of a queue is flipped, and it is restarted.",
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
 		Inject:      on(follower, damageDisks("flipped a bit in a segment file of %s", flipSegment)),
 	},
 	{
-		Name:        "snapshot-bit-flipped",
+		Name:        "snapshot-corrupted",
 		Description: "A follower is killed, a bit in a snapshot of a queue is flipped, and it is restarted.",
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
 		Inject:      on(follower, damageDisks("flipped a bit in a snapshot of %s", flipSnapshot)),
 	},
 	{
-		Name:        "metadata-bit-flipped",
+		Name:        "metadata-corrupted",
 		Description: "A follower is killed, a bit in its metadata store is flipped, and it is restarted.",
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
 		Inject:      on(follower, damageDisks("flipped a bit in the metadata store of %s", flipMetadata)),
 	},
 	{
-		Name:        "sync-a-little-slow",
+		Name:        "disk-fsync-delayed-10ms",
 		Description: "Each sync on the leader's disk takes 10 ms longer.",
 		Hold:        10 * time.Second,
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
 		Inject:      on(leader, damageDisks("slowed the syncs of %s by 10 ms", slowSyncs(10*time.Millisecond))),
 	},
 	{
-		Name:        "sync-slow",
+		Name:        "disk-fsync-delayed-200ms",
 		Description: "Each sync on the leader's disk takes 200 ms longer.",
 		Hold:        10 * time.Second,
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
 		Inject:      on(leader, damageDisks("slowed the syncs of %s by 200 ms", slowSyncs(200*time.Millisecond))),
 	},
 	{
-		Name:        "sync-very-slow",
+		Name:        "disk-fsync-delayed-2s",
 		Description: "Each sync on the leader's disk takes 2 s longer.",
 		Hold:        12 * time.Second,
 		Expect:      ExpectWithin(10*time.Second, 15*time.Second),
@@ -699,7 +701,7 @@ var storageFaults = []Fault{
 		Inject:      on(leader, damageDisks("slowed the syncs of %s by 2 s", slowSyncs(2*time.Second))),
 	},
 	{
-		Name:        "sync-hangs",
+		Name:        "disk-fsync-hanging",
 		Description: "Syncs on the leader's disk hang.",
 		Hold:        15 * time.Second,
 		Alerts:      badDiskUnnoticed,
@@ -709,21 +711,21 @@ var storageFaults = []Fault{
 	// The next two faults must be repaired by the agents. They come before the other faults that stop a Raft
 	// system, which could use up a node's repair budget.
 	{
-		Name:        "full-disk-freed",
+		Name:        "disk-full-then-freed",
 		Description: "The leader's disk is full until its Raft system has stopped, and is then freed.",
 		Expect:      expectNodeRestarted,
 		Alerts:      damagedNode.Allowing("RabbitMQDiskAlarm"),
 		Inject:      on(leader, fillAndFreeDisks),
 	},
 	{
-		Name:        "all-full-disks-freed",
+		Name:        "all-disks-full-then-freed",
 		Description: "The disks of all nodes are full until their Raft systems have stopped, and are then freed.",
 		Expect:      expectNodeRestarted,
 		Alerts:      damagedNode.Allowing("RabbitMQDiskAlarm").Allowing(allNodesDown.Lenient().May...),
 		Inject:      on(allNodes, fillAndFreeDisks),
 	},
 	{
-		Name:        "write-fails",
+		Name:        "disk-write-failing",
 		Description: "Every write to the leader's disk fails (EIO).",
 		Hold:        10 * time.Second,
 		Alerts:      badDisk,
@@ -731,7 +733,7 @@ var storageFaults = []Fault{
 			impairDisk(disk.Command{Do: disk.Fail, Op: "write"}))),
 	},
 	{
-		Name:        "sync-fails",
+		Name:        "disk-fsync-failing",
 		Description: "Every sync of the leader's disk fails (EIO).",
 		Hold:        10 * time.Second,
 		Alerts:      badDisk,
@@ -739,7 +741,7 @@ var storageFaults = []Fault{
 			impairDisk(disk.Command{Do: disk.Fail, Op: "fsync"}))),
 	},
 	{
-		Name:        "read-fails",
+		Name:        "disk-read-failing",
 		Description: "Every read from the leader's disk fails (EIO).",
 		Hold:        10 * time.Second,
 		Alerts:      badDisk,
@@ -760,7 +762,7 @@ var storageFaults = []Fault{
 // harmlessFaults are not failures, so no alert may fire during them.
 var harmlessFaults = []Fault{
 	{
-		Name:        history.Nothing,
+		Name:        history.NoFault,
 		Description: "Nothing is done for ten minutes.",
 		Hold:        10 * time.Minute,
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
@@ -768,7 +770,7 @@ var harmlessFaults = []Fault{
 		Inject:      doNothing,
 	},
 	{
-		Name:        "short-pause",
+		Name:        "leader-paused-2s",
 		Description: "All processes of the leader are paused for two seconds, which must not count as a failure.",
 		Hold:        30 * time.Second,
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
@@ -780,7 +782,7 @@ var harmlessFaults = []Fault{
 // hostFaults affect whole hosts, in a stack that runs on several hosts.
 var hostFaults = []Fault{
 	{
-		Name:        "host-lost",
+		Name:        "host-power-lost",
 		Description: "The host of the queue's leader loses power. Its processes and its network stop at once.",
 		Hold:        10 * time.Second,
 		Expect:      expectOnHosts(5*time.Second, 10*time.Second),
@@ -789,7 +791,7 @@ var hostFaults = []Fault{
 		Inject:      powerOffLeaderHost,
 	},
 	{
-		Name:        "virtual-address-lost",
+		Name:        "virtual-address-host-power-lost",
 		Description: "The host that has the virtual address loses power.",
 		Hold:        10 * time.Second,
 		Expect:      expectOnHosts(5*time.Second, 10*time.Second),
@@ -808,7 +810,7 @@ var hostFaults = []Fault{
 		Inject:      unplugHost,
 	},
 	{
-		Name: "host-isolated",
+		Name: "host-partitioned",
 		Description: "The leader's host, including its load balancer, is partitioned from all other hosts. " +
 			"Clients can still reach every host.",
 		Hold:      isolationHold,
@@ -816,21 +818,21 @@ var hostFaults = []Fault{
 		Alerts:    hostDown,
 		NoRepairs: true,
 		Requires:  needsHosts,
-		Inject:    isolateHost,
+		Inject:    partitionHost,
 		Check:     CheckRoutedAround,
 	},
 	{
-		Name:        "zone-isolated",
+		Name:        "zone-partitioned",
 		Description: "All hosts in the leader's zone are partitioned from the hosts in the other zones.",
 		Hold:        isolationHold,
 		Expect:      expectOnHosts(15*time.Second, 30*time.Second),
 		Alerts:      hostDown,
 		NoRepairs:   true,
 		Requires:    needsZones,
-		Inject:      isolateZone,
+		Inject:      partitionZone,
 	},
 	{
-		Name:        "hosts-5ms-apart",
+		Name:        "host-packets-delayed-5ms",
 		Description: "Every packet between two hosts takes 5 ms longer.",
 		Hold:        10 * time.Second,
 		Expect:      expectOnHosts(5*time.Second, 5*time.Second),
@@ -838,7 +840,7 @@ var hostFaults = []Fault{
 		Inject:      delayHosts(5 * time.Millisecond),
 	},
 	{
-		Name:        "hosts-50ms-apart",
+		Name:        "host-packets-delayed-50ms",
 		Description: "Every packet between two hosts takes 50 ms longer.",
 		Hold:        10 * time.Second,
 		Expect:      expectOnHosts(10*time.Second, 10*time.Second),
@@ -872,19 +874,19 @@ var plannedNodeFaults = []Fault{
 		Inject:  on(plannedNode, pause),
 	},
 	{
-		Name:    "node-starved",
+		Name:    "node-cpu-throttled",
 		Overlap: Overlap{OnNode: true, Shortest: 5 * time.Second, Longest: 20 * time.Second},
 		Inject:  on(plannedNode, throttle),
 	},
 	{
-		Name: "node-out-of-memory",
+		Name: "node-oom-killed",
 		Overlap: Overlap{OnNode: true, Shortest: time.Second, Longest: 2 * time.Second,
-			WithoutRestart: "node-starved"},
+			WithoutRestart: "node-cpu-throttled"},
 		Requires: needsMemoryLimit,
 		Inject:   on(plannedNode, runOutOfMemory),
 	},
 	{
-		Name:     "node-isolated",
+		Name:     "node-partitioned",
 		Overlap:  Overlap{OnNode: true, Group: usesNetwork, Shortest: 5 * time.Second, Longest: 25 * time.Second},
 		Requires: needsNodesAndTools(3),
 		Inject:   on(plannedNode, isolate),

@@ -51,8 +51,8 @@ func checkHostNetworks(ctx context.Context, c *cluster.Cluster) error {
 	})
 }
 
-// isolateHost partitions the leader's host from all other hosts.
-func isolateHost(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
+// partitionHost partitions the leader's host from all other hosts.
+func partitionHost(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
 	host, err := leaderHost(ctx, c, target)
 	if err != nil {
 		return nil, err
@@ -73,8 +73,8 @@ func isolateHost(ctx context.Context, c *cluster.Cluster, target Target) (*Injec
 	return injection, nil
 }
 
-// isolateZone partitions the hosts in the leader's zone from the hosts in other zones.
-func isolateZone(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
+// partitionZone partitions the hosts in the leader's zone from the hosts in other zones.
+func partitionZone(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
 	host, err := leaderHost(ctx, c, target)
 	if err != nil {
 		return nil, err

@@ -115,7 +115,7 @@ func delayPackets(delay time.Duration) impairment {
 	}
 }
 
-func losePackets(percent float64) impairment {
+func dropPackets(percent float64) impairment {
 	return impairment{
 		description: fmt.Sprintf("dropped %g %% of the packets between all nodes", percent),
 		rule:        randomSampleRule(percent, "DROP"),

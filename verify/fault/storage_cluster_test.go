@@ -29,17 +29,16 @@ import (
 //cluster:shared
 func TestFaultyDisksUnderTraffic(t *testing.T) {
 	c := livetest.Open(t)
-	// The rig declares the test queue and generates the traffic for each scenario.
-	rig := scenario.ClusterRig{
+	env := scenario.StackEnv{
 		Cluster: c,
 		Queue:   traffic.Queue{Type: "quorum"},
 		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 100, Size: 256},
 	}
 	suite := scenario.Suite{
-		Runner: scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()},
+		Runner: scenario.Runner{Cluster: c, Env: env, Limits: scenario.DefaultLimits()},
 		Dir:    filepath.Join(cmp.Or(os.Getenv("WARREN_TEST_REPORT"), t.TempDir()), t.Name()),
-		// The current time is the random seed. rig.Sweep deletes the queues that earlier scenarios left behind.
-		Run: scenario.NewRun(rig, uint64(time.Now().Unix())), Before: rig.Sweep,
+		// The current time is the random seed. env.Sweep deletes the queues that earlier scenarios left behind.
+		Run: scenario.NewRun(env, uint64(time.Now().Unix())), Before: env.Sweep,
 		Done: func(s report.Scenario) {
 			t.Logf("%s: %s%s\n%s", s.Name, s.Status(), s.Summary(), strings.Join(s.Injected, "\n"))
 		},

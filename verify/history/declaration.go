@@ -7,7 +7,7 @@ type Declaration struct {
 	// Client is the name of the calling client. Each client makes one call at a time.
 	Client string `json:"client"`
 	// Resource is the kind of resource. An empty value means an exchange.
-	Resource Resource `json:"of,omitempty"`
+	Resource Resource `json:"resource,omitempty"`
 	// Name is the name of the resource.
 	Name string `json:"name"`
 	Call Call   `json:"call"`
@@ -17,9 +17,9 @@ type Declaration struct {
 	// response does not include the value.
 	Type string `json:"type,omitempty"`
 	// At is when the call started, and Done is when it finished. Done is 0 if the call never finished.
-	At     time.Duration `json:"at"`
-	Done   time.Duration `json:"done,omitempty"`
-	Answer Answer        `json:"answer,omitempty"`
+	At       time.Duration `json:"at"`
+	Done     time.Duration `json:"done,omitempty"`
+	Response Response      `json:"response,omitempty"`
 }
 
 // Resource is a kind of resource that clients can declare.
@@ -46,18 +46,18 @@ const (
 	Delete Call = "delete"
 )
 
-// Answer is the broker's response to a call.
-type Answer string
+// Response is the broker's response to a call.
+type Response string
 
 // These are the possible responses.
 const (
-	// NoAnswer means that the connection was lost or the response was inconclusive. The call may or may not
+	// NoResponse means that the connection was lost or the response was inconclusive. The call may or may not
 	// have taken effect.
-	NoAnswer Answer = ""
+	NoResponse Response = ""
 	// Done means that the call succeeded, so the resource exists or has been deleted.
-	Done Answer = "done"
+	Done Response = "done"
 	// NotFound means that the resource does not exist.
-	NotFound Answer = "not found"
-	// Differs means that the resource exists with a different [Declaration.Type].
-	Differs Answer = "differs"
+	NotFound Response = "not-found"
+	// Inequivalent means that the resource exists with a different [Declaration.Type].
+	Inequivalent Response = "inequivalent"
 )

@@ -91,12 +91,12 @@ type Event struct {
 }
 
 // FaultWindow is the period during which a fault was active. The fault was definitely in effect from
-// Injected to Healing. It may have been in effect from Begun to Injected, and from Healing to Healed.
+// Injected to Healing. It may have been in effect from Started to Injected, and from Healing to Healed.
 type FaultWindow struct {
 	// Fault is the fault's name.
 	Fault string `json:"fault"`
-	// Begun is when the injection started, and Injected is when the fault was verified to be in effect.
-	Begun    time.Duration `json:"begun"`
+	// Started is when the injection started, and Injected is when the fault was verified to be in effect.
+	Started  time.Duration `json:"started"`
 	Injected time.Duration `json:"injected"`
 	// Healing is when the healing started, and Healed is when it was verified to be complete. Both are 0 while
 	// the fault is still active.
@@ -104,15 +104,11 @@ type FaultWindow struct {
 	Healed  time.Duration `json:"healed,omitempty"`
 }
 
-// These are the names of the placeholder faults that do nothing to the cluster. The constant Nothing is
-// used for a Warren stack, and the constant NoFault for a cluster that Warren did not create.
-const (
-	Nothing = "nothing"
-	NoFault = "no-fault"
-)
+// NoFault is the name of the placeholder fault that does nothing to the cluster.
+const NoFault = "no-fault"
 
 // Harmless reports whether the window belongs to a fault that has no effect.
-func (f FaultWindow) Harmless() bool { return f.Fault == Nothing || f.Fault == NoFault }
+func (f FaultWindow) Harmless() bool { return f.Fault == NoFault }
 
 // Span is a time interval.
 type Span struct {
@@ -209,6 +205,6 @@ func (h *History) sort() {
 	slices.SortStableFunc(h.Publishes, func(a, b Publish) int { return cmp.Compare(a.At, b.At) })
 	slices.SortStableFunc(h.Deliveries, func(a, b Delivery) int { return cmp.Compare(a.At, b.At) })
 	slices.SortStableFunc(h.Events, func(a, b Event) int { return cmp.Compare(a.At, b.At) })
-	slices.SortStableFunc(h.Faults, func(a, b FaultWindow) int { return cmp.Compare(a.Begun, b.Begun) })
+	slices.SortStableFunc(h.Faults, func(a, b FaultWindow) int { return cmp.Compare(a.Started, b.Started) })
 	slices.SortStableFunc(h.Declarations, func(a, b Declaration) int { return cmp.Compare(a.At, b.At) })
 }

@@ -163,7 +163,7 @@ func TestFaultWindowStepsInOrder(t *testing.T) {
 	w.Healed()
 	f := r.History().Faults[0]
 	assert.Equal(t, "leader killed", f.Fault)
-	assert.Less(t, f.Begun, f.Injected)
+	assert.Less(t, f.Started, f.Injected)
 	assert.Less(t, f.Injected, f.Healing)
 	assert.Less(t, f.Healing, f.Healed)
 }
@@ -185,9 +185,9 @@ func sampleHistory() History {
 		Deliveries: []Delivery{{ID: "p-1", Consumer: "c", Path: AnyNode, At: 1200 * time.Millisecond,
 			Redelivered: true}},
 		Events: []Event{{At: 3 * time.Second, Kind: Client, Subject: "p", Text: "reconnecting"}},
-		Faults: []FaultWindow{{Fault: "leader killed", Begun: 3, Injected: 4, Healing: 5, Healed: 6}},
+		Faults: []FaultWindow{{Fault: "leader killed", Started: 3, Injected: 4, Healing: 5, Healed: 6}},
 		Declarations: []Declaration{
-			{Client: "c", Name: "x", Call: Declare, Type: "direct", At: 1, Done: 2, Answer: Done},
+			{Client: "c", Name: "x", Call: Declare, Type: "direct", At: 1, Done: 2, Response: Done},
 			{Client: "c", Name: "x", Call: Inspect, At: 3},
 		},
 	}

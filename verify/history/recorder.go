@@ -195,18 +195,18 @@ func (r *Recorder) Received(d Delivery) {
 // Declare records the start of a call that declares, inspects or deletes an exchange, a queue or a policy.
 // It returns a function that records the result. If d.Call is Inspect, found is the resource's type as the
 // broker reported it, if any. For other calls, found is ignored.
-func (r *Recorder) Declare(d Declaration) (done func(answer Answer, found string)) {
+func (r *Recorder) Declare(d Declaration) (done func(answer Response, found string)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	i := len(r.history.Declarations)
 	d.At = r.Now()
 	r.history.Declarations = append(r.history.Declarations, d)
-	return func(answer Answer, found string) {
+	return func(answer Response, found string) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		record := &r.history.Declarations[i]
 		record.Done = r.Now()
-		record.Answer = answer
+		record.Response = answer
 		if record.Call == Inspect {
 			record.Type = found
 		}
@@ -253,7 +253,7 @@ type Window struct {
 func (r *Recorder) FaultBegins(fault string) Window {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.history.Faults = append(r.history.Faults, FaultWindow{Fault: fault, Begun: r.Now()})
+	r.history.Faults = append(r.history.Faults, FaultWindow{Fault: fault, Started: r.Now()})
 	return Window{r, len(r.history.Faults) - 1}
 }
 

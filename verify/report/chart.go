@@ -22,8 +22,8 @@ type Chart struct {
 	Delivered []int `json:"delivered"`
 	// Median and Max are the confirm latencies of the messages published in each interval. They are 0 if none
 	// of these messages was confirmed.
-	Median []time.Duration `json:"median"`
-	Max    []time.Duration `json:"max"`
+	Median []time.Duration `json:"medianLatency"`
+	Max    []time.Duration `json:"maxLatency"`
 
 	// Traffic is the period during which the producers were publishing.
 	Traffic history.Span          `json:"traffic"`

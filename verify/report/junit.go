@@ -38,10 +38,10 @@ func renderJUnit(r Run) ([]byte, error) {
 	suite := junitSuite{
 		Name: "warren verify " + r.Stack, Tests: len(r.Scenarios), Failures: r.Count(Failed),
 		Skipped: r.Count(Skipped),
-		Time:    formatJUnitSeconds(r.Took), Started: r.Started.UTC().Format("2006-01-02T15:04:05"),
+		Time:    formatJUnitSeconds(r.Duration), Started: r.Started.UTC().Format("2006-01-02T15:04:05"),
 	}
 	for _, s := range r.Scenarios {
-		c := junitCase{Suite: suite.Name, Name: s.Name, Time: formatJUnitSeconds(s.Took)}
+		c := junitCase{Suite: suite.Name, Name: s.Name, Time: formatJUnitSeconds(s.Duration)}
 		switch s.Status() {
 		case Skipped:
 			c.Skipped = &junitMessage{Message: s.Skipped}
@@ -51,7 +51,7 @@ func renderJUnit(r Run) ([]byte, error) {
 		if s.Status() != Skipped {
 			c.Output = fmt.Sprintf("attempted %d, confirmed %d, lost %d, unexpected %d, duplicated %d, recovered "+
 				"%d; longest time without a confirm %s",
-				s.Verdict.Attempted, s.Verdict.Acknowledged, s.Verdict.Lost.Count, s.Verdict.Unexpected.Count,
+				s.Verdict.Attempted, s.Verdict.Confirmed, s.Verdict.Lost.Count, s.Verdict.Unexpected.Count,
 				s.Verdict.Duplicated.Count, s.Verdict.Recovered.Count, Duration(
 					s.Verdict.Overall.Confirms.Longest.Length()))
 		}

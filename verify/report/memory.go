@@ -11,7 +11,7 @@ import (
 type Memory struct {
 	// Name identifies a node, the load balancer, or the test harness, which is the process that runs the
 	// clients.
-	Name    string        `json:"of"`
+	Name    string        `json:"name"`
 	Samples []MemoryUsage `json:"samples"`
 }
 
@@ -21,7 +21,7 @@ type MemoryUsage struct {
 	At    time.Duration `json:"at"`
 	Bytes uint64        `json:"bytes"`
 	// Restarts is the number of times that the container had restarted since the run began.
-	Restarts int `json:"start,omitempty"`
+	Restarts int `json:"restarts,omitempty"`
 }
 
 // These constants define the layout of the memory plot, in SVG units. memoryTop is the margin above the
@@ -60,7 +60,7 @@ func (r Run) MemorySVG() template.HTML {
 	for _, s := range r.Scenarios {
 		from := s.Started.Sub(r.Started)
 		// The CSS class "coming" is a light shade.
-		d.rect("coming", x(from), memoryTop, max(1, x(from+s.Took)-x(from)), memoryHeight, s.Name)
+		d.rect("coming", x(from), memoryTop, max(1, x(from+s.Duration)-x(from)), memoryHeight, s.Name)
 	}
 	for _, share := range []float64{0, 0.5, 1} {
 		d.line("grid", plotLeft, memoryTop+memoryHeight*(1-share), plotRight, memoryTop+memoryHeight*(1-share))

@@ -33,7 +33,7 @@ type Run struct {
 	Speed history.Speed `json:"speed,omitzero"`
 
 	Started   time.Time     `json:"started"`
-	Took      time.Duration `json:"took"`
+	Duration  time.Duration `json:"duration"`
 	Scenarios []Scenario    `json:"scenarios"`
 
 	// Memory contains the memory usage of the containers and the test harness, if it was monitored.
@@ -47,10 +47,10 @@ type Run struct {
 // Scenario is the result of injecting one fault, or one schedule of faults, while traffic was running.
 type Scenario struct {
 	Name string `json:"name"`
-	// Description explains what the fault does. Promise describes what the cluster must provide during the
+	// Description explains what the fault does. Guarantee describes what the cluster must provide during the
 	// fault.
 	Description string `json:"description"`
-	Promise     string `json:"promise"`
+	Guarantee   string `json:"guarantee"`
 	// Skipped is the reason why the scenario cannot run on this cluster. It is empty if the scenario ran.
 	Skipped string `json:"skipped,omitempty"`
 	// Error is the reason why the scenario could not finish, such as a fault that did not take effect or a
@@ -59,10 +59,10 @@ type Scenario struct {
 	// Injected describes what was done to the cluster, such as "killed rabbit2, which led the queue".
 	Injected []string `json:"injected,omitempty"`
 
-	Started time.Time     `json:"started"`
-	Took    time.Duration `json:"took"`
+	Started  time.Time     `json:"started"`
+	Duration time.Duration `json:"duration"`
 	// Recovery is the time from when the last fault was healed until the cluster was fully healthy.
-	Recovery time.Duration `json:"recovery"`
+	Recovery time.Duration `json:"recoveryTime"`
 	// Repairs is the number of repairs that the nodes' agents attempted. Injected describes them.
 	Repairs int `json:"repairs,omitempty"`
 	// RepairsUnknown is true if there may have been more repairs, because an agent did not respond.
@@ -80,20 +80,20 @@ type Scenario struct {
 	HistoryFile string `json:"historyFile,omitempty"`
 	// Logs contains the output of the containers during the scenario.
 	Logs []Log `json:"logs,omitempty"`
-	// Smallest is a sentence that names the smallest subset of the faults with which the scenario still
+	// MinimalFailure is a sentence that names the smallest subset of the faults with which the scenario still
 	// failed. It is set only if a scenario with overlapping faults failed, and was then rerun with fewer
 	// faults.
-	Smallest string `json:"smallest,omitempty"`
+	MinimalFailure string `json:"minimalFailure,omitempty"`
 }
 
 // Outage is the time from the injection of a fault until every node served clients again without help.
 type Outage struct {
-	Took time.Duration `json:"took"`
+	Duration time.Duration `json:"duration"`
 	// Limit is the time that was allowed. It includes Boot, the longest boot of a node that was restarted.
 	Limit time.Duration `json:"limit"`
 	Boot  time.Duration `json:"boot,omitempty"`
-	// Unserved describes what did not work when the limit passed. It is empty if service was back in time.
-	Unserved string `json:"unserved,omitempty"`
+	// Failure describes what did not work when the limit passed. It is empty if service was back in time.
+	Failure string `json:"failure,omitempty"`
 }
 
 // Log is the output of one container during a scenario.
@@ -166,8 +166,8 @@ func (s Scenario) Failures() []string {
 	if s.Error != "" {
 		failures = append(failures, s.Error)
 	}
-	if s.Smallest != "" {
-		failures = append(failures, s.Smallest)
+	if s.MinimalFailure != "" {
+		failures = append(failures, s.MinimalFailure)
 	}
 	for _, v := range s.Verdict.Violations {
 		failures = append(failures, v.Text)
@@ -199,14 +199,14 @@ func (r Run) Count(status Status) int {
 }
 
 // Totals sums three message counts over all scenarios: the messages that the broker confirmed to their
-// publishers (acknowledged), the lost messages and the unexpected messages. See [checker.Result].
-func (r Run) Totals() (acknowledged, lost, unexpected int) {
+// publishers, the lost messages and the unexpected messages. See [checker.Result].
+func (r Run) Totals() (confirmed, lost, unexpected int) {
 	for _, s := range r.Scenarios {
-		acknowledged += s.Verdict.Acknowledged
+		confirmed += s.Verdict.Confirmed
 		lost += s.Verdict.Lost.Count
 		unexpected += s.Verdict.Unexpected.Count
 	}
-	return acknowledged, lost, unexpected
+	return confirmed, lost, unexpected
 }
 
 // Paths returns the paths (the ways in which clients connect) used by any scenario, in order of first

@@ -33,7 +33,7 @@ func sampleScenario(name string, drop func(i int) bool) Scenario {
 		Paths:    []string{history.LoadBalancer, history.AnyNode, "rabbit1", "rabbit2", "rabbit3"},
 		Traffic:  history.Span{From: 500 * ms, To: 25 * time.Second},
 		Drained:  true,
-		Faults: []history.FaultWindow{{Fault: name, Begun: 8500 * ms, Injected: 9 * time.Second,
+		Faults: []history.FaultWindow{{Fault: name, Started: 8500 * ms, Injected: 9 * time.Second,
 			Healing: 17 * time.Second, Healed: 19 * time.Second}},
 	}
 	for offset, phase := range map[time.Duration]string{
@@ -74,9 +74,9 @@ func sampleScenario(name string, drop func(i int) bool) Scenario {
 	return Scenario{
 		Name:        name,
 		Description: "The node that leads the queue is killed with SIGKILL, and started again.",
-		Promise:     checker.Guarantee{}.String(),
+		Guarantee:   checker.Guarantee{}.String(),
 		Injected:    []string{"killed rabbit2, which led verify-leader-killed"},
-		Started:     h.Started, Took: 27 * time.Second, Recovery: 3200 * ms,
+		Started:     h.Started, Duration: 27 * time.Second, Recovery: 3200 * ms,
 		Verdict: v, Events: h.Events, Chart: NewChart(h, v), HistoryFile: "history/" + name + ".jsonl.gz",
 		Logs: []Log{{Container: "warren-dev-rabbit1", Text: "12:00:08 <0.1.0> rabbit on node rabbit@rabbit2 " +
 			"down\n<script>alert(1)</script> see https://example.org/\n"}},
@@ -90,12 +90,12 @@ func keepAll(int) bool { return false }
 // with an error, and the fourth was skipped.
 func sampleRun() Run {
 	failed := sampleScenario("classic-queue-lost", func(i int) bool { return i%500 == 0 })
-	broken := sampleScenario("pair-cut", keepAll)
-	broken.Error = "injecting pair-cut: rabbit1 still reaches rabbit2: the rule did not take effect"
+	broken := sampleScenario("pair-partitioned", keepAll)
+	broken.Error = "injecting pair-partitioned: rabbit1 still reaches rabbit2: the rule did not take effect"
 	return Run{
 		Stack: "dev", Series: "4.3", Nodes: []string{"rabbit1", "rabbit2", "rabbit3"},
 		Queue: "a quorum queue with 3 members", Traffic: "5 producers and 5 consumers, 100 messages a second each",
-		Started: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), Took: 12*time.Minute + 3*time.Second,
+		Started: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), Duration: 12*time.Minute + 3*time.Second,
 		Scenarios: []Scenario{sampleScenario("leader-killed", keepAll), failed, broken,
 			{Name: "ram-node", Description: "d", Skipped: "series 4.3 has no RAM nodes"}},
 	}
@@ -256,7 +256,7 @@ func TestChartCountsEveryMessage(t *testing.T) {
 	}
 	v := sampleScenario("x", keepAll).Verdict
 	assert.Equal(t, v.Attempted, total(c.Attempted))
-	assert.Equal(t, v.Acknowledged, total(c.Confirmed))
+	assert.Equal(t, v.Confirmed, total(c.Confirmed))
 	assert.Equal(t, v.Deliveries, total(c.Delivered))
 	assert.LessOrEqual(t, len(c.Attempted), maxBuckets)
 }

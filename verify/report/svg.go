@@ -89,7 +89,7 @@ func (d *drawing) faults(bottom float64) {
 			injected = healing
 		}
 		// The CSS class "coming" is the lighter shade.
-		d.rect("coming", d.x(f.Begun), rateTop, d.x(healed)-d.x(f.Begun), bottom-rateTop, "")
+		d.rect("coming", d.x(f.Started), rateTop, d.x(healed)-d.x(f.Started), bottom-rateTop, "")
 		d.rect("fault", d.x(injected), rateTop, max(1, d.x(healing)-d.x(injected)), bottom-rateTop, "")
 	}
 }
@@ -98,7 +98,7 @@ func (d *drawing) faults(bottom float64) {
 // labels.
 func (d *drawing) faultNames() {
 	for _, f := range d.chart.Faults {
-		d.text("faultname", d.x(f.Begun)+4, rateTop+13, f.Fault)
+		d.text("faultname", d.x(f.Started)+4, rateTop+13, f.Fault)
 	}
 }
 

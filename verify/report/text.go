@@ -60,7 +60,7 @@ func Print(w io.Writer, r Run) error {
 			continue
 		}
 		v := s.Verdict
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", Number(v.Acknowledged), Number(v.Lost.Count),
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", Number(v.Confirmed), Number(v.Lost.Count),
 			Number(v.Unknown),
 			s.formatLongestPause("", confirmPause), s.formatLongestPause(history.LoadBalancer, confirmPause),
 			s.formatLongestPause(history.AnyNode, confirmPause),
@@ -100,7 +100,7 @@ func Print(w io.Writer, r Run) error {
 			}
 		case Passed:
 			if n := s.Verdict.Lost.Count; n > 0 {
-				fmt.Fprintf(w, "\n%s lost %s messages. The workload allows this: %s\n", s.Name, Number(n), s.Promise)
+				fmt.Fprintf(w, "\n%s lost %s messages. The workload allows this: %s\n", s.Name, Number(n), s.Guarantee)
 			}
 		}
 	}
@@ -147,16 +147,16 @@ func (s Scenario) Summary() string {
 	}
 	recovery := "recovered in " + Duration(s.Recovery)
 	if len(s.Outages) == 1 && len(s.Verdict.Faults) == 1 {
-		recovery = "repaired itself in " + Duration(s.Outages[0].Took)
+		recovery = "repaired itself in " + Duration(s.Outages[0].Duration)
 	}
 	return fmt.Sprintf(", %s confirmed, %s lost, longest time without a confirm %s (%s), %s",
-		Number(s.Verdict.Acknowledged), Number(s.Verdict.Lost.Count), s.formatLongestPause("", confirmPause),
+		Number(s.Verdict.Confirmed), Number(s.Verdict.Lost.Count), s.formatLongestPause("", confirmPause),
 		detail, recovery)
 }
 
 // Headline summarizes the run in one sentence.
 func (r Run) Headline() string {
-	acknowledged, lost, unexpected := r.Totals()
+	confirmed, lost, unexpected := r.Totals()
 	executed := len(r.Scenarios) - r.Count(Skipped)
 	verdict := fmt.Sprintf("All %d scenarios passed", executed)
 	switch {
@@ -174,7 +174,7 @@ func (r Run) Headline() string {
 		verdict += ", but the run as a whole failed"
 	}
 	return fmt.Sprintf("%s: of %s confirmed messages, %s were lost, and %s unexpected messages were delivered.",
-		verdict, Number(acknowledged), Number(lost), Number(unexpected))
+		verdict, Number(confirmed), Number(lost), Number(unexpected))
 }
 
 // formatIDs lists the given message IDs, which are a sample of count messages, followed by the number of

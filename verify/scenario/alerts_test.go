@@ -41,11 +41,11 @@ func TestFiredAlertsAreSplitAtGaps(t *testing.T) {
 // A failing disk takes down either its node or the node's replicas. An alert for either is accepted.
 func TestFailingDiskRequiresNodeOrReplicaAlert(t *testing.T) {
 	const s = time.Second
-	f, err := fault.Find("sync-fails")
+	f, err := fault.Find("disk-fsync-failing")
 	require.NoError(t, err)
 	h := history.History{
 		Traffic: history.Span{To: 240 * s},
-		Faults:  []history.FaultWindow{{Fault: f.Name, Begun: 9 * s, Injected: 10 * s, Healing: 220 * s}},
+		Faults:  []history.FaultWindow{{Fault: f.Name, Started: 9 * s, Injected: 10 * s, Healing: 220 * s}},
 	}
 	check := func(fired ...checker.FiredAlert) ([]checker.AlertOutcome, []checker.Violation) {
 		return checker.CheckAlerts(h, fired, map[string]checker.AlertExpectation{f.Name: f.Alerts})

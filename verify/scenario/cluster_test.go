@@ -27,11 +27,11 @@ import (
 	"warren/verify/traffic"
 )
 
-// newClusterRig returns a rig, which sets up the queue and the traffic for a scenario. It uses a quorum
-// queue, and publishes on every path (every way in which clients can connect). At twice the rate, two
-// stacks saturate two cores, and a node then takes minutes to boot.
-func newClusterRig(c *cluster.Cluster) ClusterRig {
-	return ClusterRig{
+// newStackEnv returns an environment, which sets up the queue and the traffic for a scenario. It uses a
+// quorum queue, and publishes on every path (every way in which clients can connect). At twice the rate,
+// two stacks saturate two cores, and a node then takes minutes to boot.
+func newStackEnv(c *cluster.Cluster) StackEnv {
+	return StackEnv{
 		Cluster: c,
 		Queue:   traffic.Queue{Type: "quorum"},
 		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 50, Size: 256},
@@ -48,11 +48,11 @@ func busyMachineLimits() Limits {
 
 // runOnCluster runs a scenario. If WARREN_TEST_REPORT is set, it saves the report in that directory.
 func runOnCluster(
-	t *testing.T, rig ClusterRig, s Scenario, limits Limits,
+	t *testing.T, env StackEnv, s Scenario, limits Limits,
 ) (report.Scenario, history.History) {
 	t.Helper()
-	require.NoError(t, rig.Sweep(t.Context()))
-	runner := Runner{Cluster: rig.Cluster, Rig: rig, Limits: limits, Progress: func(p Progress) {
+	require.NoError(t, env.Sweep(t.Context()))
+	runner := Runner{Cluster: env.Cluster, Env: env, Limits: limits, Progress: func(p Progress) {
 		if p.PhaseChanged {
 			t.Logf("%5.1f s: %s", p.Elapsed.Seconds(), p.Phase)
 		}
@@ -61,8 +61,8 @@ func runOnCluster(
 	t.Logf("%s%s", result.Status(), result.Summary())
 	if dir := os.Getenv("WARREN_TEST_REPORT"); dir != "" {
 		dir = filepath.Join(dir, t.Name())
-		run := NewRun(rig, 0)
-		run.Scenarios, run.Took = []report.Scenario{result}, result.Took
+		run := NewRun(env, 0)
+		run.Scenarios, run.Duration = []report.Scenario{result}, result.Duration
 		require.NoError(t, report.Write(dir, run))
 		require.NoError(t, h.Save(filepath.Join(dir, "history.jsonl.gz")))
 	}
@@ -74,13 +74,13 @@ func runOnCluster(
 //cluster:shared
 func TestShortSelectionPasses(t *testing.T) {
 	c := livetest.Open(t)
-	faults, err := Select(fault.All(), []string{"pair-cut", "all-nodes-killed", "memory-alarm"})
+	faults, err := Select(fault.All(), []string{"pair-partitioned", "all-nodes-killed", "memory-alarm"})
 	require.NoError(t, err)
-	rig := newClusterRig(c)
+	env := newStackEnv(c)
 	dir := filepath.Join(cmp.Or(os.Getenv("WARREN_TEST_REPORT"), t.TempDir()), t.Name())
 	suite := Suite{
-		Runner: Runner{Cluster: c, Rig: rig, Limits: busyMachineLimits()}, Run: NewRun(rig, 0), Dir: dir,
-		Before: rig.Sweep,
+		Runner: Runner{Cluster: c, Env: env, Limits: busyMachineLimits()}, Run: NewRun(env, 0), Dir: dir,
+		Before: env.Sweep,
 		Done:   func(s report.Scenario) { t.Logf("%s: %s%s", s.Name, s.Status(), s.Summary()) },
 	}
 	// A hold time of 0 keeps each fault in effect for its default duration.
@@ -96,7 +96,7 @@ func TestShortSelectionPasses(t *testing.T) {
 			assert.Zero(t, result.Verdict.Lost.Count)
 			assert.Zero(t, result.Verdict.Unexpected.Count)
 			if result.Name != fault.Restart().Name { // The machine is measured with light traffic.
-				assert.Greater(t, result.Verdict.Acknowledged, 1000)
+				assert.Greater(t, result.Verdict.Confirmed, 1000)
 			}
 			assert.NotZero(t, result.Recovery)
 			h, err := history.Load(filepath.Join(dir, result.HistoryFile))
@@ -118,14 +118,14 @@ func TestShortSelectionPasses(t *testing.T) {
 //
 //cluster:long
 func TestClusterRepairsItself(t *testing.T) {
-	rig := newClusterRig(livetest.Connect(t, livestack.New(t, map[string]any{}).MustUp()))
-	rig.Traffic.Rate = lightRate
+	env := newStackEnv(livetest.Connect(t, livestack.New(t, map[string]any{}).MustUp()))
+	env.Traffic.Rate = lightRate
 	for _, f := range fault.Standard() {
 		if f.Expect.RepairedWithin == 0 {
 			continue
 		}
 		t.Run(f.Name, func(t *testing.T) {
-			result, _ := runOnCluster(t, rig, Single(f, 0), busyMachineLimits())
+			result, _ := runOnCluster(t, env, Single(f, 0), busyMachineLimits())
 			require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 			assert.Len(t, result.Outages, 1)
 			assert.Positive(t, result.Repairs)
@@ -147,14 +147,14 @@ func TestWorkloads(t *testing.T) {
 			if err := w.CheckSupported(c.Outputs().RabbitMQSeries); err != nil {
 				t.Skip(err)
 			}
-			rig := newClusterRig(c).WithWorkload(w)
-			rig.Traffic.Rate = 20
+			env := newStackEnv(c).WithWorkload(w)
+			env.Traffic.Rate = 20
 			limits := busyMachineLimits()
 			limits.Drain = 30 * time.Second
-			result, h := runOnCluster(t, rig, Single(faults[0], 0), limits)
+			result, h := runOnCluster(t, env, Single(faults[0], 0), limits)
 			v := result.Verdict
 			t.Logf("%d confirmed, %d lost, %d nacked, %d recovered, %d delivered %d times; no confirm for %s, no "+
-				"delivery for %s", v.Acknowledged, v.Lost.Count, v.Nacked, v.Recovered.Count, v.Delivered, v.Deliveries,
+				"delivery for %s", v.Confirmed, v.Lost.Count, v.Nacked, v.Recovered.Count, v.Delivered, v.Deliveries,
 				v.Overall.Confirms.Longest.Length(), v.Overall.Deliveries.Longest.Length())
 			assert.Equal(t, w.Name, h.Workload)
 			assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
@@ -183,7 +183,7 @@ func TestStarvedClusterLosesNothing(t *testing.T) {
 	t.Cleanup(func() { assert.NoError(t, starved.Heal(context.Background())) })
 	for n := range repeat {
 		t.Run(strconv.Itoa(n), func(t *testing.T) {
-			result, _ := runOnCluster(t, newClusterRig(c), Single(faults[0], 0), busyMachineLimits())
+			result, _ := runOnCluster(t, newStackEnv(c), Single(faults[0], 0), busyMachineLimits())
 			require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 		})
 	}
@@ -212,11 +212,11 @@ func messageStoreLostFault() fault.Fault {
 //cluster:shared
 func TestClassicQueueWhoseDiskIsLostLosesMessages(t *testing.T) {
 	c := livetest.Open(t)
-	rig := newClusterRig(c)
-	rig.Queue = traffic.Queue{Type: "classic", Node: c.Nodes()[1].NodeName}
+	env := newStackEnv(c)
+	env.Queue = traffic.Queue{Type: "classic", Node: c.Nodes()[1].NodeName}
 	limits := busyMachineLimits()
 	limits.Drain = 5 * time.Second
-	result, _ := runOnCluster(t, rig, Single(messageStoreLostFault(), 5*time.Second), limits)
+	result, _ := runOnCluster(t, env, Single(messageStoreLostFault(), 5*time.Second), limits)
 
 	require.Empty(t, result.Error)
 	requireLost(t, result)
@@ -226,15 +226,15 @@ func TestClassicQueueWhoseDiskIsLostLosesMessages(t *testing.T) {
 //cluster:shared
 func TestProducerWithoutConfirmsLosesMessages(t *testing.T) {
 	c := livetest.Open(t)
-	rig := newClusterRig(c)
-	rig.Traffic.Unconfirmed = true
-	rig.Traffic.Rate = 250 // More messages in flight means more are lost.
+	env := newStackEnv(c)
+	env.Traffic.Unconfirmed = true
+	env.Traffic.Rate = 250 // More messages in flight means more are lost.
 	limits := busyMachineLimits()
 	limits.Drain = 5 * time.Second
 	faults, err := Select(fault.All(), []string{"all-nodes-killed"})
 	require.NoError(t, err)
 	faults[0].Expect = checker.Expectation{} // Without confirms, sending succeeds even without a quorum.
-	result, _ := runOnCluster(t, rig, Single(faults[0], 0), limits)
+	result, _ := runOnCluster(t, env, Single(faults[0], 0), limits)
 
 	require.Empty(t, result.Error)
 	requireLost(t, result)
@@ -260,7 +260,7 @@ func TestFaultWithoutEffectIsAnErrorOnTheCluster(t *testing.T) {
 		Inject: func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
 			return nil, errors.New("rabbit1 still reaches rabbit2")
 		}}
-	result, _ := runOnCluster(t, newClusterRig(c), Single(ineffective, time.Second), busyMachineLimits())
+	result, _ := runOnCluster(t, newStackEnv(c), Single(ineffective, time.Second), busyMachineLimits())
 	require.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "rabbit1 still reaches rabbit2")
 }
@@ -273,12 +273,12 @@ func TestFaultWithoutEffectIsAnErrorOnTheCluster(t *testing.T) {
 func TestInterruptedScenarioLeavesAHealthyCluster(t *testing.T) {
 	c := livetest.Open(t)
 	// Each entry names a fault, and the phase of its scenario in which the interrupt arrives.
-	for name, phase := range map[string]string{"pair-cut": "hold", "rolling-restart": "inject"} {
+	for name, phase := range map[string]string{"pair-partitioned": "hold", "rolling-restart": "inject"} {
 		t.Run(name, func(t *testing.T) {
 			faults, err := Select(fault.All(), []string{name})
 			require.NoError(t, err)
 			ctx, interrupt := context.WithCancelCause(t.Context())
-			runner := Runner{Cluster: c, Rig: newClusterRig(c), Limits: busyMachineLimits(),
+			runner := Runner{Cluster: c, Env: newStackEnv(c), Limits: busyMachineLimits(),
 				Progress: func(p Progress) {
 					if p.Phase == phase && !p.PhaseChanged { // Skip the report that announces the phase.
 						interrupt(errors.New("the user pressed Ctrl-C"))

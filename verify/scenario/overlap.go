@@ -28,13 +28,13 @@ type Plan struct {
 }
 
 // Overlapping returns a scenario with a random plan of overlapping faults that lasts for the given length
-// of time. The rig provides the cluster and the traffic settings. The plan uses the faults that are
+// of time. The environment provides the cluster and the traffic settings. The plan uses the faults that are
 // available on that cluster, and impairs at most maxImpaired nodes at once. The same seed and cluster give
 // the same plan.
 func Overlapping(
-	ctx context.Context, rig ClusterRig, maxImpaired int, length time.Duration, seed uint64,
+	ctx context.Context, env StackEnv, maxImpaired int, length time.Duration, seed uint64,
 ) (Scenario, error) {
-	c := rig.Cluster
+	c := env.Cluster
 	faults, err := availableOverlappingFaults(ctx, c)
 	if err != nil {
 		return Scenario{}, err
@@ -54,9 +54,9 @@ func Overlapping(
 	s.Plan.MaxImpaired = maxImpaired
 	s.Plan.ReplayCommand = fmt.Sprintf(
 		"warren verify --stack %s --overlap %d --duration %s --seed %d --rate %g --size %d",
-		c.Stack(), maxImpaired, length, seed, rig.Traffic.Rate, rig.Traffic.Size)
-	if rig.Queue.Count > 0 {
-		s.Plan.ReplayCommand += fmt.Sprintf(" --queues %d", rig.Queue.Count)
+		c.Stack(), maxImpaired, length, seed, env.Traffic.Rate, env.Traffic.Size)
+	if env.Queue.Count > 0 {
+		s.Plan.ReplayCommand += fmt.Sprintf(" --queues %d", env.Queue.Count)
 	}
 	return s, nil
 }

@@ -25,7 +25,7 @@ import (
 )
 
 // twoFaultPlan returns a scenario whose plan (its schedule of faults) consists of two overlapping faults,
-// "first" and "second", which are injected by the given functions. The tests run the scenario on a fakeRig,
+// "first" and "second", which are injected by the given functions. The tests run the scenario on a fakeEnv,
 // which stands in for the cluster and its traffic.
 func twoFaultPlan(injections map[string]func() (*fault.Injection, error)) Scenario {
 	s := FromSchedule("overlap", Schedule{
@@ -48,15 +48,15 @@ func injecting(i *fakeInjection) func() (*fault.Injection, error) {
 
 func TestFaultsOverlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		rig, first, second := &fakeRig{}, &fakeInjection{}, &fakeInjection{}
-		result, h := fastRunner(rig).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+		env, first, second := &fakeEnv{}, &fakeInjection{}, &fakeInjection{}
+		result, h := fastRunner(env).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": injecting(first), "second": injecting(second)}))
 		require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 		assert.Equal(t, 1, first.healCount)
 		assert.Equal(t, 1, second.healCount)
 		assert.True(t, h.Overlapping)
 		require.Len(t, h.Faults, 2)
-		assert.Less(t, h.Faults[1].Begun, h.Faults[0].Healing, "the second fault starts before the first ends")
+		assert.Less(t, h.Faults[1].Started, h.Faults[0].Healing, "the second fault starts before the first ends")
 		assert.Less(t, h.Faults[1].Healed, h.Faults[0].Healed)
 		assert.ElementsMatch(t, []string{"first: broke it", "second: broke it"}, result.Injected)
 	})
@@ -68,7 +68,7 @@ func TestAFaultThatIsSlowToInjectStaysAsLongAsPlanned(t *testing.T) {
 			<-time.After(100 * time.Millisecond)
 			return new(fakeInjection).injection(), nil
 		}
-		_, h := fastRunner(&fakeRig{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+		_, h := fastRunner(&fakeEnv{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": slow, "second": injecting(&fakeInjection{})}))
 		require.Len(t, h.Faults, 2)
 		// "first" is planned to last 60 ms. The 100 ms that its injection takes must not be deducted from that.
@@ -89,7 +89,7 @@ func TestHealingNoteIsReported(t *testing.T) {
 		"it ended before it was healed":        Single(single, shortHold),
 		"first: it ended before it was healed": overlapping,
 	} {
-		result, _ := fastRunner(&fakeRig{}).Run(t.Context(), s)
+		result, _ := fastRunner(&fakeEnv{}).Run(t.Context(), s)
 		assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 		assert.Contains(t, result.Injected, want)
 	}
@@ -99,13 +99,13 @@ func TestOverlappingFaultWithoutEffectIsReported(t *testing.T) {
 	failing := func() (*fault.Injection, error) { return nil, errors.New("rabbit2 is down") }
 	first := &fakeInjection{}
 	result, _ :=
-		fastRunner(&fakeRig{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+		fastRunner(&fakeEnv{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": injecting(first), "second": failing}))
 	require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Contains(t, result.Injected, "second: did not take effect: rabbit2 is down")
 
 	result, _ =
-		fastRunner(&fakeRig{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+		fastRunner(&fakeEnv{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": failing, "second": failing}))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "none of the faults took effect")
@@ -114,27 +114,27 @@ func TestOverlappingFaultWithoutEffectIsReported(t *testing.T) {
 // In a plan, a fault that cannot be injected does not normally fail the scenario. It does fail the scenario
 // if the attempt left changes behind that could not be undone.
 func TestOverlappingFaultWithoutEffectMustBeHealed(t *testing.T) {
-	rig := &fakeRig{}
-	result, h := fastRunner(rig).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+	env := &fakeEnv{}
+	result, h := fastRunner(env).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": injecting(&fakeInjection{}),
 		"second": func() (*fault.Injection, error) {
 			return nil, fmt.Errorf("rabbit2 is down: %w: stuck", fault.ErrNotHealed)
 		}}))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "injecting second: rabbit2 is down")
-	assert.Equal(t, 1, rig.callCount("heal all"))
+	assert.Equal(t, 1, env.callCount("heal all"))
 	require.Len(t, h.Faults, 2)
 	assert.Zero(t, h.Faults[1].Healed)
 }
 
 func TestOverlappingFaultThatDoesNotHealHealsAll(t *testing.T) {
-	rig, first := &fakeRig{}, &fakeInjection{}
-	result, _ := fastRunner(rig).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+	env, first := &fakeEnv{}, &fakeInjection{}
+	result, _ := fastRunner(env).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": injecting(first), "second": injecting(&fakeInjection{healErr: errors.New("stuck")})}))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, `healing second: undoing "broke it": stuck`)
 	assert.Equal(t, 1, first.healCount)
-	assert.Equal(t, 1, rig.callCount("heal all"))
+	assert.Equal(t, 1, env.callCount("heal all"))
 }
 
 // A fault whose injection was interrupted may still take effect after it was healed, so all faults are
@@ -142,8 +142,8 @@ func TestOverlappingFaultThatDoesNotHealHealsAll(t *testing.T) {
 func TestInterruptHealsOverlappingFaults(t *testing.T) {
 	for _, injectErr := range []error{nil, errors.New("interrupted while rabbit2 was killed")} {
 		ctx, interrupt := context.WithCancel(t.Context())
-		rig, first := &fakeRig{}, &fakeInjection{}
-		result, _ := fastRunner(rig).Run(ctx, twoFaultPlan(map[string]func() (*fault.Injection, error){
+		env, first := &fakeEnv{}, &fakeInjection{}
+		result, _ := fastRunner(env).Run(ctx, twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": injecting(first),
 			"second": func() (*fault.Injection, error) {
 				interrupt()
@@ -151,7 +151,7 @@ func TestInterruptHealsOverlappingFaults(t *testing.T) {
 			}}))
 		assert.Equal(t, "interrupted: context canceled", result.Error)
 		assert.Equal(t, 1, first.healCount)
-		assert.Equal(t, 1, rig.callCount("heal all"))
+		assert.Equal(t, 1, env.callCount("heal all"))
 	}
 }
 
@@ -163,16 +163,16 @@ func TestSuiteShrinksAPlanThatFails(t *testing.T) {
 		"second": injecting(&fakeInjection{healErr: errors.New("stuck")}),
 	})
 	for _, shrink := range []bool{false, true} {
-		suite := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir(), Shrink: shrink}
+		suite := Suite{Runner: fastRunner(&fakeEnv{}), Dir: t.TempDir(), Shrink: shrink}
 		run, err := suite.RunAll(t.Context(), slices.Values([]Scenario{failing}))
 		require.NoError(t, err)
 		require.Len(t, run.Scenarios, 1)
 		require.Equal(t, report.Failed, run.Scenarios[0].Status())
 		if shrink {
 			// The times are rounded to 100 ms, so the 20 ms of "second" appear as "0s to 0s".
-			assert.Equal(t, "1 of 2 faults still fail (2 attempts): 0s to 0s: second", run.Scenarios[0].Smallest)
+			assert.Equal(t, "1 of 2 faults still fail (2 attempts): 0s to 0s: second", run.Scenarios[0].MinimalFailure)
 		} else {
-			assert.Empty(t, run.Scenarios[0].Smallest)
+			assert.Empty(t, run.Scenarios[0].MinimalFailure)
 		}
 	}
 }
@@ -184,22 +184,22 @@ func TestShrinkIgnoresDifferentFailures(t *testing.T) {
 		"first":  func() (*fault.Injection, error) { return nil, errors.New("rabbit2 is down") },
 		"second": injecting(&fakeInjection{healErr: errors.New("stuck")}),
 	})
-	run, err := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir(), Shrink: true}.RunAll(t.Context(),
+	run, err := Suite{Runner: fastRunner(&fakeEnv{}), Dir: t.TempDir(), Shrink: true}.RunAll(t.Context(),
 		slices.Values([]Scenario{failing}))
 	require.NoError(t, err)
-	assert.Equal(t, "1 of 2 faults still fail (2 attempts): 0s to 0s: second", run.Scenarios[0].Smallest)
+	assert.Equal(t, "1 of 2 faults still fail (2 attempts): 0s to 0s: second", run.Scenarios[0].MinimalFailure)
 }
 
 // If the cluster has not recovered, every subset of the plan fails, so no fault can be blamed.
 func TestNoFaultIsBlamedInAClusterThatDoesNotRecover(t *testing.T) {
-	// The rig loses a message, which fails the plan, and is unhealthy from its second health check on.
-	rig := &fakeRig{healthErr: errors.New("rabbit2 is not running"), dropsFirst: true}
-	run, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir(), Shrink: true}.RunAll(t.Context(),
+	// The environment loses a message, which fails the plan, and is unhealthy from its second health check on.
+	env := &fakeEnv{healthErr: errors.New("rabbit2 is not running"), dropsFirst: true}
+	run, err := Suite{Runner: fastRunner(env), Dir: t.TempDir(), Shrink: true}.RunAll(t.Context(),
 		slices.Values([]Scenario{twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": injecting(&fakeInjection{}), "second": injecting(&fakeInjection{})})}))
 	require.NoError(t, err)
-	assert.Contains(t, run.Scenarios[0].Smallest, "2 of 2 faults still fail (1 attempts)")
-	assert.Contains(t, run.Scenarios[0].Smallest,
+	assert.Contains(t, run.Scenarios[0].MinimalFailure, "2 of 2 faults still fail (1 attempts)")
+	assert.Contains(t, run.Scenarios[0].MinimalFailure,
 		"shrinking stopped early: the cluster was not healthy before the fault: rabbit2 is not running")
 }
 
@@ -218,9 +218,9 @@ func TestSameSeedSamePlanOnABusyEngine(t *testing.T) {
 			},
 		}}
 		engine.Start(t)
-		rig := ClusterRig{Cluster: enginetest.Open(t, topology.Config{})}
+		env := StackEnv{Cluster: enginetest.Open(t, topology.Config{})}
 		// The plan impairs at most two nodes at once, lasts five minutes, and has the seed 9.
-		s, err := Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
+		s, err := Overlapping(t.Context(), env, 2, 5*time.Minute, 9)
 		require.NoError(t, err)
 		plans = append(plans, s.Plan.String())
 	}
@@ -230,21 +230,21 @@ func TestSameSeedSamePlanOnABusyEngine(t *testing.T) {
 func TestReportIncludesReplayCommand(t *testing.T) {
 	var engine enginetest.Fake
 	engine.Start(t)
-	rig := ClusterRig{
+	env := StackEnv{
 		Cluster: enginetest.Open(t, topology.Config{}), Traffic: traffic.Config{Rate: 50, Size: 1024}}
-	generated, err := Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
+	generated, err := Overlapping(t.Context(), env, 2, 5*time.Minute, 9)
 	require.NoError(t, err)
 	// Run fake faults instead of the generated plan, but keep that plan's replay command.
 	s := twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": injecting(&fakeInjection{}), "second": injecting(&fakeInjection{})})
 	s.Plan.ReplayCommand = generated.Plan.ReplayCommand
-	result, _ := fastRunner(&fakeRig{}).Run(t.Context(), s)
+	result, _ := fastRunner(&fakeEnv{}).Run(t.Context(), s)
 	assert.Contains(t, result.Description, "To repeat this plan, run "+
 		"`warren verify --stack test --overlap 2 --duration 5m0s --seed 9 --rate 50 --size 1024 "+
 		"--workload quorum`.")
 
-	rig.Queue.Count = 250
-	generated, err = Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
+	env.Queue.Count = 250
+	generated, err = Overlapping(t.Context(), env, 2, 5*time.Minute, 9)
 	require.NoError(t, err)
 	assert.Contains(t, generated.Plan.ReplayCommand, "--queues 250")
 }
@@ -277,7 +277,7 @@ func TestFaultsOfAGroupWaitForEachOther(t *testing.T) {
 				},
 			}, nil
 		}
-		result, _ := fastRunner(&fakeRig{}).Run(t.Context(), s)
+		result, _ := fastRunner(&fakeEnv{}).Run(t.Context(), s)
 		require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 		assert.Equal(t, []string{"injected first", "healed first", "injected second", "healed second"}, log)
 	})
@@ -345,7 +345,7 @@ func TestNodeIsImpairedUntilItServes(t *testing.T) {
 				return new(fakeInjection).injection(), nil
 			}}, nil
 		}
-		runner := fastRunner(&fakeRig{})
+		runner := fastRunner(&fakeEnv{})
 		runner.Cluster = c
 		result, _ := runner.Run(t.Context(), s)
 		require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())

@@ -17,8 +17,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// repairingRig is a Rig whose nodes have agents, which repair them.
-type repairingRig interface {
+// repairingEnv is an Environment whose nodes have agents, which repair them.
+type repairingEnv interface {
 	// autoRepair reports whether automatic repairs are turned on.
 	autoRepair() bool
 	countRepairs(ctx context.Context) (fault.Repairs, error)
@@ -31,21 +31,21 @@ type repairingRig interface {
 	watchBoots(ctx context.Context) (func() time.Duration, error)
 }
 
-var _ repairingRig = ClusterRig{}
+var _ repairingEnv = StackEnv{}
 
 // recordRepairs calls run, and records the repairs that the agents made in the meantime. If forbidden is
 // true, any repair fails the scenario, and so does an agent whose repairs cannot be counted.
 func (e *execution) recordRepairs(ctx context.Context, name string, forbidden bool, run func() error) error {
-	rig, ok := e.Rig.(repairingRig)
+	env, ok := e.Env.(repairingEnv)
 	if !ok {
 		return run()
 	}
-	before, beforeErr := rig.countRepairs(ctx)
+	before, beforeErr := env.countRepairs(ctx)
 	runErr := run()
 	if ctx.Err() != nil {
 		return runErr
 	}
-	after, afterErr := rig.countRepairs(ctx)
+	after, afterErr := env.countRepairs(ctx)
 	if err := errors.Join(beforeErr, afterErr); err != nil { // For example, a deployment has removed a node.
 		e.result.RepairsUnknown = true
 		if forbidden {
@@ -61,7 +61,7 @@ func (e *execution) recordRepairs(ctx context.Context, name string, forbidden bo
 	e.result.Repairs += repairs.Total()
 	e.record(name, "automatic repairs: "+repairs.String())
 	if forbidden {
-		e.violations = append(e.violations, checker.Violation{Kind: checker.UnwantedRepair, Text: fmt.Sprintf(
+		e.violations = append(e.violations, checker.Violation{Kind: checker.UnexpectedRepair, Text: fmt.Sprintf(
 			"During %q, nothing may be repaired, but the agents repaired %s.", name, repairs)})
 	}
 	return runErr
@@ -71,11 +71,11 @@ func (e *execution) recordRepairs(ctx context.Context, name string, forbidden bo
 // must repair the fault, it means waiting until clients are served again and the cluster is healthy.
 func (e *execution) holdOrAwaitRepair(ctx context.Context, step Step) error {
 	f := step.Fault
-	rig, ok := e.Rig.(repairingRig)
+	env, ok := e.Env.(repairingEnv)
 	if !ok || f.Expect.RepairedWithin == 0 {
 		return e.hold(ctx, step)
 	}
-	if !rig.autoRepair() && !e.RequireRepairs {
+	if !env.autoRepair() && !e.RequireRepairs {
 		e.record(f.Name, "automatic repairs are turned off, so the test healed the fault, and the time limit "+
 			"for the repair was not checked")
 		return e.hold(ctx, step)
@@ -84,20 +84,20 @@ func (e *execution) holdOrAwaitRepair(ctx context.Context, step Step) error {
 	expect := f.Expect.ScaledTo(e.Speed)
 	guarantee, _ := checker.GuaranteeOf(e.recorder.Workload()) // The checker reports an unknown workload.
 	expect.RepairedWithin += guarantee.ExtraDeliveryPause
-	outage, err := e.awaitService(ctx, rig, expect)
+	outage, err := e.awaitService(ctx, env, expect)
 	if err != nil {
 		return err
 	}
 	e.result.Outages = append(e.result.Outages, outage)
-	if outage.Unserved != "" {
-		reasons := slices.Insert(rig.obstacles(ctx), 0, outage.Unserved)
+	if outage.Failure != "" {
+		reasons := slices.Insert(env.obstacles(ctx), 0, outage.Failure)
 		e.violations = append(e.violations, checker.Violation{Kind: checker.NotRepaired, Text: fmt.Sprintf(
 			"After %q, service was not back within %s: %s.",
 			f.Name, report.Duration(outage.Limit), strings.Join(reasons, "; "))})
 		return nil
 	}
 	e.record(f.Name, fmt.Sprintf("service was back after %s, and the limit was %s",
-		report.Duration(outage.Took), report.Duration(outage.Limit)))
+		report.Duration(outage.Duration), report.Duration(outage.Limit)))
 	// Healing must not hide any damage that the traffic does not reveal.
 	if err := e.waitHealthy(ctx); err != nil {
 		return fmt.Errorf("the cluster did not repair %s completely: %w", f.Name, err)
@@ -108,28 +108,28 @@ func (e *execution) holdOrAwaitRepair(ctx context.Context, step Step) error {
 // awaitService waits until every path has confirms and deliveries and accepts new clients, or until the time
 // limit for the repair has passed. Exceeding the limit is not an error, and is recorded in the result.
 func (e *execution) awaitService(
-	ctx context.Context, rig repairingRig, expect checker.Expectation,
+	ctx context.Context, env repairingEnv, expect checker.Expectation,
 ) (report.Outage, error) {
 	var outage report.Outage
 	began := e.recorder.Now()
-	longestBoot, err := rig.watchBoots(ctx)
+	longestBoot, err := env.watchBoots(ctx)
 	if err != nil {
 		return outage, err
 	}
 	for {
 		serviceErr := checker.CheckServiceSince(e.recorder.History(), began)
 		if serviceErr == nil {
-			serviceErr = rig.checkConnections(ctx)
+			serviceErr = env.checkConnections(ctx)
 		}
-		outage.Took = e.recorder.Now() - began
+		outage.Duration = e.recorder.Now() - began
 		if expect.PlusBoot {
 			outage.Boot = min(longestBoot(), recoveryStallTimeout) // A boot that hangs must not remove the limit.
 		}
 		outage.Limit = expect.RepairedWithin + outage.Boot
-		if outage.Took > outage.Limit {
-			outage.Unserved = "it was back after " + report.Duration(outage.Took)
+		if outage.Duration > outage.Limit {
+			outage.Failure = "it was back after " + report.Duration(outage.Duration)
 			if serviceErr != nil {
-				outage.Unserved = serviceErr.Error()
+				outage.Failure = serviceErr.Error()
 			}
 			return outage, nil
 		}
@@ -142,15 +142,15 @@ func (e *execution) awaitService(
 	}
 }
 
-func (r ClusterRig) autoRepair() bool { return r.Cluster.Outputs().AutoRepair }
+func (r StackEnv) autoRepair() bool { return r.Cluster.Outputs().AutoRepair }
 
-func (r ClusterRig) countRepairs(ctx context.Context) (fault.Repairs, error) {
+func (r StackEnv) countRepairs(ctx context.Context) (fault.Repairs, error) {
 	return fault.CountRepairs(ctx, r.Cluster)
 }
 
-func (r ClusterRig) obstacles(ctx context.Context) []string { return fault.Obstacles(ctx, r.Cluster) }
+func (r StackEnv) obstacles(ctx context.Context) []string { return fault.Obstacles(ctx, r.Cluster) }
 
-func (r ClusterRig) checkConnections(ctx context.Context) error {
+func (r StackEnv) checkConnections(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, traffic.ConnectTimeout)
 	defer cancel()
 	return parallel.Each(traffic.Paths(r.Cluster.Outputs()), func(path traffic.Path) error {
@@ -165,7 +165,7 @@ func (r ClusterRig) checkConnections(ctx context.Context) error {
 
 // A boot lasts from the start of a node's container until the node accepts AMQP clients. Both are timed by
 // this machine's clock, which may differ from the clock of the node's host.
-func (r ClusterRig) watchBoots(ctx context.Context) (func() time.Duration, error) {
+func (r StackEnv) watchBoots(ctx context.Context) (func() time.Duration, error) {
 	startedAt := func(node topology.NodeOutput) (string, error) {
 		inspected, err := r.Cluster.Inspect(ctx, node.Container)
 		if err != nil {

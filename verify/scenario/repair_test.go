@@ -14,10 +14,10 @@ import (
 	"warren/verify/fault"
 )
 
-// agentRig is a fakeRig with an agent that makes one repair. It refuses new clients until repairedAt, or
+// agentEnv is a fakeEnv with an agent that makes one repair. It refuses new clients until repairedAt, or
 // until the test heals the fault.
-type agentRig struct {
-	fakeRig
+type agentEnv struct {
+	fakeEnv
 	injection  fakeInjection
 	repairedAt time.Time
 	boot       time.Duration
@@ -25,25 +25,25 @@ type agentRig struct {
 	countErr   error
 }
 
-func (r *agentRig) autoRepair() bool { return !r.off }
+func (r *agentEnv) autoRepair() bool { return !r.off }
 
-func (r *agentRig) countRepairs(context.Context) (fault.Repairs, error) {
+func (r *agentEnv) countRepairs(context.Context) (fault.Repairs, error) {
 	r.recordCall("count")
 	return fault.Repairs{"vm-frozen on rabbit1": r.callCount("count")}, r.countErr
 }
 
-func (*agentRig) obstacles(context.Context) []string { return []string{"no budget"} }
+func (*agentEnv) obstacles(context.Context) []string { return []string{"no budget"} }
 
-func (r *agentRig) checkConnections(context.Context) error {
+func (r *agentEnv) checkConnections(context.Context) error {
 	if r.injection.healCount == 0 && time.Now().Before(r.repairedAt) {
 		return errors.New("refused")
 	}
 	return nil
 }
 
-var _ repairingRig = (*agentRig)(nil)
+var _ repairingEnv = (*agentEnv)(nil)
 
-func (r *agentRig) watchBoots(context.Context) (func() time.Duration, error) {
+func (r *agentEnv) watchBoots(context.Context) (func() time.Duration, error) {
 	return func() time.Duration { return r.boot }, nil
 }
 
@@ -66,12 +66,12 @@ func TestRepairsAreChecked(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				rig := &agentRig{repairedAt: time.Now().Add(test.takes), boot: 2 * time.Second, off: test.off}
-				rig.healthErr = test.healthErr
-				f := fakeFault("damage", &rig.injection, nil)
+				env := &agentEnv{repairedAt: time.Now().Add(test.takes), boot: 2 * time.Second, off: test.off}
+				env.healthErr = test.healthErr
+				f := fakeFault("damage", &env.injection, nil)
 				f.Expect = checker.Expectation{RepairedWithin: 2 * time.Second, PlusBoot: test.plusBoot}
 				f.NoRepairs = test.unwanted
-				runner := fastRunner(rig)
+				runner := fastRunner(env)
 				runner.RequireRepairs = test.require
 
 				result, _ := runner.Run(t.Context(), Single(f, shortHold))
@@ -81,7 +81,7 @@ func TestRepairsAreChecked(t *testing.T) {
 					assert.Contains(t, strings.Join(result.Failures(), "\n"), test.want)
 				}
 				assert.Equal(t, 1, result.Repairs)
-				assert.Equal(t, 1, rig.injection.healCount, "the damage is cleaned up after every verdict")
+				assert.Equal(t, 1, env.injection.healCount, "the damage is cleaned up after every verdict")
 			})
 		})
 	}
@@ -89,10 +89,10 @@ func TestRepairsAreChecked(t *testing.T) {
 
 func TestUnknownRepairCountFailsIfRepairsAreForbidden(t *testing.T) {
 	for _, forbidden := range []bool{false, true} {
-		rig := &agentRig{countErr: errors.New("the agent does not respond")}
-		f := fakeFault("any", &rig.injection, nil)
+		env := &agentEnv{countErr: errors.New("the agent does not respond")}
+		f := fakeFault("any", &env.injection, nil)
 		f.NoRepairs = forbidden
-		result, _ := fastRunner(rig).Run(t.Context(), Single(f, shortHold))
+		result, _ := fastRunner(env).Run(t.Context(), Single(f, shortHold))
 		assert.True(t, result.RepairsUnknown)
 		assert.Equal(t, forbidden, result.Error != "", result.Error)
 	}

@@ -21,8 +21,8 @@ import (
 // Limits contains the durations and timeouts of the phases of a scenario.
 type Limits struct {
 	// Healthy is the timeout for the cluster to become fully healthy, before and after a fault. It only
-	// matters if the cluster's state keeps changing, because Rig.WaitHealthy gives up earlier on a cluster
-	// that makes no progress.
+	// matters if the cluster's state keeps changing, because Environment.WaitHealthy gives up earlier on a
+	// cluster that makes no progress.
 	Healthy time.Duration
 	// Flow is the timeout for traffic to start flowing on every path, that is, on every route by which clients
 	// connect.
@@ -79,8 +79,8 @@ func (l Limits) scaledTo(speed history.Speed) Limits {
 type Runner struct {
 	// Cluster is the stack into which faults are injected. It is nil for a cluster that Warren did not create.
 	Cluster *cluster.Cluster
-	// Rig manages the queues and the traffic, and checks the cluster's health.
-	Rig    Rig
+	// Env manages the queues and the traffic, and checks the cluster's health.
+	Env    Environment
 	Limits Limits
 	// Seed is the random seed of the run, from which the faults derive all their random choices.
 	Seed uint64
@@ -98,8 +98,8 @@ type Runner struct {
 	RequireRepairs bool
 }
 
-// Rig is the environment in which a scenario runs. It controls the cluster, its queues and the traffic.
-type Rig interface {
+// Environment controls the cluster, the queues and the traffic of a scenario.
+type Environment interface {
 	// WaitHealthy waits until the cluster is healthy. The error describes the remaining problems.
 	WaitHealthy(ctx context.Context) error
 	// UseFaultyDisks puts the nodes on faulty disks, unless they already are. HealAll undoes this.
@@ -137,15 +137,15 @@ type RunningTraffic interface {
 // before it returns, even if ctx is canceled. Errors are recorded in the result, so that they appear in the
 // report.
 func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.History) {
-	if s.Rig != nil {
-		r.Rig = s.Rig
+	if s.Env != nil {
+		r.Env = s.Env
 	}
-	if rig, ok := r.Rig.(ClusterRig); ok && s.measuresSpeed {
-		r.Rig = rig.withLightTraffic()
+	if env, ok := r.Env.(StackEnv); ok && s.measuresSpeed {
+		r.Env = env.withLightTraffic()
 	}
 	result := report.Scenario{Name: s.Name, Description: s.Description, Started: time.Now()}
 	for _, step := range s.Steps {
-		if rig, ok := r.Rig.(ClusterRig); ok && !rig.Supports(step.Fault) {
+		if env, ok := r.Env.(StackEnv); ok && !env.Supports(step.Fault) {
 			result.Skipped = "needs a workload with a quorum queue"
 			return result, history.History{}
 		}
@@ -158,7 +158,7 @@ func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.H
 	}
 
 	r.Limits = r.Limits.scaledTo(r.Speed)
-	recorder := history.NewRecorder(s.Name, r.Rig.Paths()...)
+	recorder := history.NewRecorder(s.Name, r.Env.Paths()...)
 	e := &execution{Runner: r, scenario: s, recorder: recorder, result: &result}
 	if err := e.run(fault.WithMachineSpeed(ctx, r.Speed)); err != nil {
 		if interrupted(ctx) {
@@ -173,13 +173,13 @@ func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.H
 	if s.measuresSpeed {
 		h.Speed = measuredSpeed(h)
 	}
-	result.Took = time.Since(result.Started)
+	result.Duration = time.Since(result.Started)
 	if s.Plan != nil && s.Plan.ReplayCommand != "" && h.Workload != "" {
 		result.Description += fmt.Sprintf(" To repeat this plan, run `%s --workload %s`.", s.Plan.ReplayCommand,
 			h.Workload)
 	}
 	guarantee, _ := checker.GuaranteeOf(h.Workload) // The checker reports an unknown workload.
-	result.Promise = s.describeGuarantees(guarantee, h.Speed)
+	result.Guarantee = s.describeGuarantees(guarantee, h.Speed)
 	result.Verdict = checker.Check(h, s.expectations())
 	result.Verdict.Violations = append(result.Verdict.Violations, e.violations...)
 	r.checkAlerts(ctx, s, h, &result)
@@ -188,7 +188,7 @@ func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.H
 
 	logsCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
-	result.Logs = r.Rig.Logs(logsCtx, result.Started, time.Now())
+	result.Logs = r.Env.Logs(logsCtx, result.Started, time.Now())
 	// Set h.Error only after checker.Check has run. The report already shows the error through result.Error,
 	// and the checker would report it a second time, as a violation. The history records the error so that
 	// checking the saved history fails too.
@@ -222,7 +222,7 @@ func (e *execution) run(ctx context.Context) (err error) {
 
 	if e.scenario.needsFaultyDisks() {
 		e.startPhase("disks")
-		if err := wait.WithTimeout(ctx, e.Limits.Inject, e.Rig.UseFaultyDisks); err != nil {
+		if err := wait.WithTimeout(ctx, e.Limits.Inject, e.Env.UseFaultyDisks); err != nil {
 			return fmt.Errorf("putting the nodes on faulty disks: %w", err)
 		}
 	}
@@ -230,18 +230,18 @@ func (e *execution) run(ctx context.Context) (err error) {
 	if err := e.waitHealthy(ctx); err != nil {
 		return fmt.Errorf("the cluster was not healthy before the fault: %w", err)
 	}
-	target, err := e.Rig.Prepare(ctx, e.scenario.Name)
+	target, err := e.Env.Prepare(ctx, e.scenario.Name)
 	defer func() { // This also cleans up if Prepare created only some of the queues.
 		clearCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), e.Limits.Clear)
 		defer cancel()
-		err = errors.Join(err, e.Rig.Clear(clearCtx, target))
+		err = errors.Join(err, e.Env.Clear(clearCtx, target))
 	}()
 	if err != nil {
 		return fmt.Errorf("creating the queues: %w", err)
 	}
 
 	e.startPhase("connect")
-	running, err := e.Rig.Start(target, e.recorder)
+	running, err := e.Env.Start(target, e.recorder)
 	if err != nil {
 		return fmt.Errorf("starting the traffic: %w", err)
 	}
@@ -406,7 +406,7 @@ func (e *execution) awaitConfirms(
 	}
 	holdEnded := e.recorder.Now()
 	for path, limit := range expect.ScaledTo(e.Speed).MaxOutage {
-		if path != "" && !slices.Contains(e.Rig.Paths(), path) { // For example, there is no virtual address.
+		if path != "" && !slices.Contains(e.Env.Paths(), path) { // For example, there is no virtual address.
 			continue
 		}
 		for {
@@ -437,7 +437,7 @@ func (e *execution) record(fault, text string) {
 }
 
 // healAll heals all faults in the runner's cluster. See Heal.
-func (r Runner) healAll(ctx context.Context) error { return Heal(ctx, r.Rig, r.Limits.Heal) }
+func (r Runner) healAll(ctx context.Context) error { return Heal(ctx, r.Env, r.Limits.Heal) }
 
 // finish stops the producers and drains the queues. If the cluster has not recovered, missing messages may
 // be on the disk of a node that is still down, so they are not counted as lost.
@@ -473,5 +473,5 @@ func (e *execution) startPhase(name string) {
 }
 
 func (e *execution) waitHealthy(ctx context.Context) error {
-	return wait.WithTimeout(ctx, e.Limits.Healthy, e.Rig.WaitHealthy)
+	return wait.WithTimeout(ctx, e.Limits.Healthy, e.Env.WaitHealthy)
 }

@@ -29,9 +29,9 @@ type Scenario struct {
 	Steps       []Step
 	// Plan, if set, is run instead of Steps.
 	Plan *Plan
-	// Rig is the environment in which the scenario runs, including its queues and traffic. If it is nil, the
-	// runner's Rig is used.
-	Rig Rig
+	// Env is the environment in which the scenario runs, including its queues and traffic. If it is nil, the
+	// runner's Env is used.
+	Env Environment
 	// measuresSpeed is true if the scenario measures the speed of the machine. See WithCalibration.
 	measuresSpeed bool
 }

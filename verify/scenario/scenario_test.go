@@ -28,9 +28,9 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/golang/glog.(*fileSink).flushDaemon"))
 }
 
-// fakeRig stands in for the cluster and the traffic that a scenario runs against. Its traffic always flows,
+// fakeEnv stands in for the cluster and the traffic that a scenario runs against. Its traffic always flows,
 // and it records the calls that it receives.
-type fakeRig struct {
+type fakeEnv struct {
 	healthErr  error // returned by WaitHealthy, except for the first call
 	dropsFirst bool  // if true, the first message is never delivered
 	prepareErr error // returned by Prepare
@@ -41,15 +41,15 @@ type fakeRig struct {
 	traffic *fakeTraffic
 }
 
-// recordCall records a call to the rig under the given name.
-func (r *fakeRig) recordCall(name string) {
+// recordCall records a call to the environment under the given name.
+func (r *fakeEnv) recordCall(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.calls = append(r.calls, name)
 }
 
 // callCount returns the number of calls that were recorded under the given name.
-func (r *fakeRig) callCount(name string) int {
+func (r *fakeEnv) callCount(name string) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := 0
@@ -61,7 +61,7 @@ func (r *fakeRig) callCount(name string) int {
 	return n
 }
 
-func (r *fakeRig) WaitHealthy(context.Context) error {
+func (r *fakeEnv) WaitHealthy(context.Context) error {
 	r.recordCall("healthy")
 	if r.callCount("healthy") > 1 {
 		return r.healthErr
@@ -69,33 +69,33 @@ func (r *fakeRig) WaitHealthy(context.Context) error {
 	return nil
 }
 
-func (r *fakeRig) Prepare(_ context.Context, name string) (fault.Target, error) {
+func (r *fakeEnv) Prepare(_ context.Context, name string) (fault.Target, error) {
 	r.recordCall("prepare")
 	return fault.Target{VHost: "/", Queue: name}, r.prepareErr
 }
 
-func (r *fakeRig) Clear(context.Context, fault.Target) error {
+func (r *fakeEnv) Clear(context.Context, fault.Target) error {
 	r.recordCall("clear")
 	return nil
 }
 
-func (r *fakeRig) UseFaultyDisks(context.Context) error {
+func (r *fakeEnv) UseFaultyDisks(context.Context) error {
 	r.recordCall("faulty disks")
 	return nil
 }
 
-func (r *fakeRig) HealAll(ctx context.Context) error {
+func (r *fakeEnv) HealAll(ctx context.Context) error {
 	r.recordCall("heal all")
 	return errors.Join(r.healErr, ctx.Err())
 }
 
-func (r *fakeRig) Paths() []string { return []string{history.AnyNode} }
+func (r *fakeEnv) Paths() []string { return []string{history.AnyNode} }
 
-func (r *fakeRig) Logs(context.Context, time.Time, time.Time) []report.Log {
+func (r *fakeEnv) Logs(context.Context, time.Time, time.Time) []report.Log {
 	return []report.Log{{Container: "rabbit1", Text: "a line\n"}}
 }
 
-func (r *fakeRig) Start(_ fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
+func (r *fakeEnv) Start(_ fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
 	recorder.SetWorkload("quorum", history.Anyone)
 	r.traffic = &fakeTraffic{recorder: recorder, dropsFirst: r.dropsFirst, stop: make(chan struct{})}
 	r.traffic.running.Go(r.traffic.run)
@@ -171,10 +171,10 @@ func fakeFault(name string, injection *fakeInjection, injectErr error) fault.Fau
 }
 
 // fastRunner returns a runner whose warm-up and cool-down take only milliseconds.
-func fastRunner(rig Rig) Runner {
+func fastRunner(env Environment) Runner {
 	limits := DefaultLimits()
 	limits.WarmUp, limits.CoolDown = 30*time.Millisecond, 30*time.Millisecond
-	return Runner{Rig: rig, Limits: limits}
+	return Runner{Env: env, Limits: limits}
 }
 
 // shortHold is how long the faults in these tests stay in effect.
@@ -191,42 +191,42 @@ func phasesOf(events []history.Event) []string {
 }
 
 func TestScenarioRunsThroughItsPhases(t *testing.T) {
-	rig, injection := &fakeRig{}, &fakeInjection{}
-	result, h := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", injection, nil), shortHold))
+	env, injection := &fakeEnv{}, &fakeInjection{}
+	result, h := fastRunner(env).Run(t.Context(), Single(fakeFault("broken", injection, nil), shortHold))
 
 	assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Equal(t, []string{"check", "connect", "warm-up", "inject", "hold", "heal", "recover", "cool-down",
 		"drain", "end"}, phasesOf(result.Events))
 	assert.Equal(t, []string{"broke it"}, result.Injected)
 	assert.Equal(t, 1, injection.healCount)
-	assert.Equal(t, []string{"healthy", "prepare", "healthy", "clear"}, rig.calls)
+	assert.Equal(t, []string{"healthy", "prepare", "healthy", "clear"}, env.calls)
 	require.Len(t, h.Faults, 1)
 	assert.GreaterOrEqual(t, h.Faults[0].Healing-h.Faults[0].Injected, shortHold)
 	assert.True(t, h.Drained)
 	assert.NotNil(t, result.Chart)
 	assert.NotEmpty(t, result.Logs)
-	assert.Positive(t, result.Verdict.Acknowledged)
+	assert.Positive(t, result.Verdict.Confirmed)
 }
 
 func TestQueuesAreDeletedIfOnlySomeWereDeclared(t *testing.T) {
-	rig := &fakeRig{prepareErr: context.Canceled}
-	result, _ := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), shortHold))
+	env := &fakeEnv{prepareErr: context.Canceled}
+	result, _ := fastRunner(env).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), shortHold))
 	assert.Equal(t, report.Failed, result.Status())
-	assert.Equal(t, []string{"healthy", "prepare", "clear"}, rig.calls)
+	assert.Equal(t, []string{"healthy", "prepare", "clear"}, env.calls)
 }
 
 func TestFaultThatDoesNotTakeEffectFailsTheScenario(t *testing.T) {
-	rig := &fakeRig{}
-	result, _ := fastRunner(rig).Run(t.Context(),
-		Single(fakeFault("pair-cut", nil, errors.New("rabbit1 still reaches rabbit2")), shortHold))
+	env := &fakeEnv{}
+	result, _ := fastRunner(env).Run(t.Context(),
+		Single(fakeFault("pair-partitioned", nil, errors.New("rabbit1 still reaches rabbit2")), shortHold))
 	assert.Equal(t, report.Failed, result.Status())
-	assert.Contains(t, result.Error, "injecting pair-cut: rabbit1 still reaches rabbit2")
-	assert.Equal(t, 1, rig.callCount("heal all"), "a failed injection may have left something behind")
-	assert.Equal(t, 1, rig.callCount("clear"))
+	assert.Contains(t, result.Error, "injecting pair-partitioned: rabbit1 still reaches rabbit2")
+	assert.Equal(t, 1, env.callCount("heal all"), "a failed injection may have left something behind")
+	assert.Equal(t, 1, env.callCount("clear"))
 }
 
 func TestFaultThatDoesNotHealFailsTheScenario(t *testing.T) {
-	runner := fastRunner(&fakeRig{healErr: errors.New("still there")})
+	runner := fastRunner(&fakeEnv{healErr: errors.New("still there")})
 	runner.Limits.Heal = 10 * time.Millisecond
 	result, h := runner.Run(t.Context(),
 		Single(fakeFault("broken", &fakeInjection{healErr: errors.New("cannot")}, nil), shortHold))
@@ -236,11 +236,11 @@ func TestFaultThatDoesNotHealFailsTheScenario(t *testing.T) {
 	assert.Zero(t, h.Faults[0].Healed)
 }
 
-// flakyHealRig fails the first call to HealAll.
-type flakyHealRig struct{ fakeRig }
+// flakyHealEnv fails the first call to HealAll.
+type flakyHealEnv struct{ fakeEnv }
 
-func (r *flakyHealRig) HealAll(ctx context.Context) error {
-	if err := r.fakeRig.HealAll(ctx); err != nil || r.callCount("heal all") > 1 {
+func (r *flakyHealEnv) HealAll(ctx context.Context) error {
+	if err := r.fakeEnv.HealAll(ctx); err != nil || r.callCount("heal all") > 1 {
 		return err
 	}
 	return errors.New("the engine does not respond")
@@ -256,17 +256,17 @@ func TestHealingAllIsRetried(t *testing.T) {
 			"first": injecting(&fakeInjection{}), "second": injecting(stuck)}),
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			rig := &flakyHealRig{}
-			result, _ := fastRunner(rig).Run(t.Context(), s)
+			env := &flakyHealEnv{}
+			result, _ := fastRunner(env).Run(t.Context(), s)
 			assert.Contains(t, result.Error, "cannot")
 			assert.NotContains(t, result.Error, "the engine does not respond")
-			assert.Equal(t, 2, rig.callCount("heal all"))
+			assert.Equal(t, 2, env.callCount("heal all"))
 		})
 	}
 }
 
 func TestHealingThatTimesOutLeavesTimeToHealAll(t *testing.T) {
-	rig := &fakeRig{}
+	env := &fakeEnv{}
 	f := fakeFault("broken", nil, nil)
 	f.Inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
 		return &fault.Injection{Description: "broke it", Undo: func(ctx context.Context) error {
@@ -274,17 +274,17 @@ func TestHealingThatTimesOutLeavesTimeToHealAll(t *testing.T) {
 			return errors.New("stuck")
 		}}, nil
 	}
-	runner := fastRunner(rig)
+	runner := fastRunner(env)
 	runner.Limits.Heal = time.Second
 	result, _ := runner.Run(t.Context(), Single(f, shortHold))
-	assert.Equal(t, 1, rig.callCount("heal all"))
+	assert.Equal(t, 1, env.callCount("heal all"))
 	assert.Contains(t, result.Error, `healing broken: undoing "broke it": stuck`)
 	assert.NotContains(t, result.Error, context.DeadlineExceeded.Error())
 }
 
 func TestClusterThatDoesNotRecoverFailsTheScenario(t *testing.T) {
-	rig := &fakeRig{healthErr: errors.New("rabbit2 is not running")}
-	result, h := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), shortHold))
+	env := &fakeEnv{healthErr: errors.New("rabbit2 is not running")}
+	result, h := fastRunner(env).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), shortHold))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "did not recover from broken: rabbit2 is not running")
 	assert.True(t, h.Drained, "the messages are still checked")
@@ -294,8 +294,8 @@ func TestClusterThatDoesNotRecoverFailsTheScenario(t *testing.T) {
 // the disk of a node that is still down.
 func TestNothingIsLostInAClusterThatDoesNotRecover(t *testing.T) {
 	for _, healthErr := range []error{errors.New("rabbit2 is not running"), nil} {
-		rig := &fakeRig{healthErr: healthErr, dropsFirst: true}
-		result, h := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), shortHold))
+		env := &fakeEnv{healthErr: healthErr, dropsFirst: true}
+		result, h := fastRunner(env).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), shortHold))
 		recovered := healthErr == nil
 		assert.Equal(t, recovered, h.Drained)
 		assert.Equal(t, recovered, result.Verdict.Lost.Count == 1)
@@ -306,7 +306,7 @@ func TestNothingIsLostInAClusterThatDoesNotRecover(t *testing.T) {
 // With RequireAlerts, the cool-down of such a scenario is therefore extended. "rolling-restart" is such a
 // fault, whereas "leader-killed" must trigger an alert.
 func TestCoolDownIsExtendedToCatchLateAlerts(t *testing.T) {
-	runner := fastRunner(&fakeRig{})
+	runner := fastRunner(&fakeEnv{})
 	coolDownFor := func(name string) time.Duration {
 		f, err := fault.Find(name)
 		require.NoError(t, err)
@@ -320,7 +320,7 @@ func TestCoolDownIsExtendedToCatchLateAlerts(t *testing.T) {
 
 func TestInterruptHealsFirst(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
-	rig, injection := &fakeRig{}, &fakeInjection{}
+	env, injection := &fakeEnv{}, &fakeInjection{}
 	f := fakeFault("broken", injection, nil)
 	inject := f.Inject
 	f.Inject = func(ctx context.Context, c *cluster.Cluster, target fault.Target) (*fault.Injection, error) {
@@ -328,10 +328,10 @@ func TestInterruptHealsFirst(t *testing.T) {
 		return inject(ctx, c, target)
 	}
 	start := time.Now()
-	result, h := fastRunner(rig).Run(ctx, Single(f, time.Hour))
+	result, h := fastRunner(env).Run(ctx, Single(f, time.Hour))
 	assert.Less(t, time.Since(start), 10*time.Second)
 	assert.Equal(t, 1, injection.healCount)
-	assert.Equal(t, 1, rig.callCount("clear"))
+	assert.Equal(t, 1, env.callCount("clear"))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "interrupted")
 	assert.False(t, h.Drained)
@@ -339,8 +339,8 @@ func TestInterruptHealsFirst(t *testing.T) {
 }
 
 func TestPanicHealsFirst(t *testing.T) {
-	rig, injection := &fakeRig{}, &fakeInjection{}
-	runner := fastRunner(rig)
+	env, injection := &fakeEnv{}, &fakeInjection{}
+	runner := fastRunner(env)
 	runner.Progress = func(p Progress) {
 		if p.Phase == "hold" && p.PhaseChanged {
 			panic("a bug")
@@ -348,24 +348,24 @@ func TestPanicHealsFirst(t *testing.T) {
 	}
 	assert.Panics(t, func() { runner.Run(t.Context(), Single(fakeFault("broken", injection, nil), shortHold)) })
 	assert.Equal(t, 1, injection.healCount)
-	assert.Equal(t, 1, rig.callCount("clear"))
+	assert.Equal(t, 1, env.callCount("clear"))
 }
 
 func TestUnavailableFaultIsSkipped(t *testing.T) {
 	f := fakeFault("ram", &fakeInjection{}, nil)
 	f.Requires = func(*cluster.Cluster) error { return errors.New("series 4.3 has no RAM nodes") }
-	rig := &fakeRig{}
-	result, _ := fastRunner(rig).Run(t.Context(), Single(f, shortHold))
+	env := &fakeEnv{}
+	result, _ := fastRunner(env).Run(t.Context(), Single(f, shortHold))
 	assert.Equal(t, report.Skipped, result.Status())
 	assert.Equal(t, "series 4.3 has no RAM nodes", result.Skipped)
-	assert.Empty(t, rig.calls)
+	assert.Empty(t, env.calls)
 }
 
 func TestViolationFailsTheScenario(t *testing.T) {
 	f := fakeFault("quorum-lost", &fakeInjection{}, nil)
 	// The fault forbids confirms, but the fake traffic keeps getting them.
 	f.Expect = checker.Expectation{NoConfirms: true, Grace: time.Millisecond}
-	result, _ := fastRunner(&fakeRig{}).Run(t.Context(), Single(f, shortHold))
+	result, _ := fastRunner(&fakeEnv{}).Run(t.Context(), Single(f, shortHold))
 	require.Equal(t, report.Failed, result.Status())
 	assert.Equal(t, checker.ConfirmedWithoutQuorum, result.Verdict.Violations[0].Kind)
 }
@@ -375,11 +375,11 @@ func TestScheduleInjectsEveryStep(t *testing.T) {
 	s := Scenario{Name: "two", Steps: []Step{
 		{Fault: fakeFault("first", first, nil), Hold: shortHold},
 		{Fault: fakeFault("second", second, nil), Hold: shortHold, Pause: shortHold}}}
-	rig := &fakeRig{}
-	result, h := fastRunner(rig).Run(t.Context(), s)
+	env := &fakeEnv{}
+	result, h := fastRunner(env).Run(t.Context(), s)
 	assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Len(t, h.Faults, 2)
-	assert.Equal(t, 3, rig.callCount("healthy"), "once at the start, and once after each fault")
+	assert.Equal(t, 3, env.callCount("healthy"), "once at the start, and once after each fault")
 }
 
 func faultNames(s Scenario) []string {
@@ -397,9 +397,9 @@ func someFaults() []fault.Fault {
 func TestSuiteKeepsAReportAndHistories(t *testing.T) {
 	unavailable := fakeFault("ram", nil, nil)
 	unavailable.Requires = func(*cluster.Cluster) error { return errors.New("none here") }
-	rig, dir := &fakeRig{}, t.TempDir()
+	env, dir := &fakeEnv{}, t.TempDir()
 	var done []string
-	suite := Suite{Runner: fastRunner(rig), Dir: dir, Run: report.Run{Stack: "dev", Started: time.Now()},
+	suite := Suite{Runner: fastRunner(env), Dir: dir, Run: report.Run{Stack: "dev", Started: time.Now()},
 		Done: func(s report.Scenario) { done = append(done, s.Name) }}
 	run, err := suite.RunAll(t.Context(), slices.Values([]Scenario{
 		Single(fakeFault("one", &fakeInjection{}, nil), shortHold),
@@ -411,7 +411,7 @@ func TestSuiteKeepsAReportAndHistories(t *testing.T) {
 	// One scenario passed, one was skipped, and one failed.
 	assert.Equal(t, []int{1, 1, 1},
 		[]int{run.Count(report.Passed), run.Count(report.Skipped), run.Count(report.Failed)})
-	assert.Equal(t, "heal all", rig.calls[0], "faults from an earlier run are healed first")
+	assert.Equal(t, "heal all", env.calls[0], "faults from an earlier run are healed first")
 	for _, file := range []string{report.HTMLFile, report.JSONFile, report.JUnitFile, "history/two.jsonl.gz"} {
 		assert.FileExists(t, filepath.Join(dir, file))
 	}
@@ -430,7 +430,7 @@ func TestSuiteKeepsAReportAndHistories(t *testing.T) {
 
 func TestSuiteEndsWithAnInterrupt(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
-	runner := fastRunner(&fakeRig{})
+	runner := fastRunner(&fakeEnv{})
 	runner.Progress = func(p Progress) {
 		if p.Phase == "hold" {
 			interrupt()
@@ -450,7 +450,7 @@ func TestSuiteEndsWithAnInterrupt(t *testing.T) {
 func TestInterruptedSuiteReturnsAnError(t *testing.T) {
 	runSuite := func(scenarios ...Scenario) (report.Run, error) {
 		ctx, interrupt := context.WithCancelCause(t.Context())
-		runner := fastRunner(&fakeRig{})
+		runner := fastRunner(&fakeEnv{})
 		runner.Progress = func(p Progress) {
 			if p.Phase == "end" {
 				interrupt(errors.New("the user pressed Ctrl-C"))
@@ -471,19 +471,19 @@ func TestInterruptedSuiteReturnsAnError(t *testing.T) {
 
 // A failed scenario may have left faults behind, so the suite heals the cluster before the next scenario.
 func TestSuiteHealsAfterAScenarioThatFailed(t *testing.T) {
-	rig := &fakeRig{}
+	env := &fakeEnv{}
 	good := Single(fakeFault("good", &fakeInjection{}, nil), shortHold)
 	stuck := Single(fakeFault("stuck", &fakeInjection{healErr: errors.New("no effect")}, nil), shortHold)
-	_, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.RunAll(t.Context(),
+	_, err := Suite{Runner: fastRunner(env), Dir: t.TempDir()}.RunAll(t.Context(),
 		slices.Values([]Scenario{good, good}))
 	require.NoError(t, err)
-	assert.Equal(t, 2, rig.callCount("heal all"), "before the first scenario, and after the last")
+	assert.Equal(t, 2, env.callCount("heal all"), "before the first scenario, and after the last")
 
-	rig = &fakeRig{}
-	_, err = Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.RunAll(t.Context(),
+	env = &fakeEnv{}
+	_, err = Suite{Runner: fastRunner(env), Dir: t.TempDir()}.RunAll(t.Context(),
 		slices.Values([]Scenario{stuck, good}))
 	require.NoError(t, err)
-	assert.Equal(t, 4, rig.callCount("heal all"),
+	assert.Equal(t, 4, env.callCount("heal all"),
 		"before the first scenario, within it when it fails, before the second, and after the second")
 }
 
@@ -499,12 +499,12 @@ func TestSuitePutsNodesOnFaultyDisksAndTakesThemOff(t *testing.T) {
 		"heal all, faulty disks, faulty disks, heal all":           {faulty, faulty},
 		"heal all, faulty disks, heal all, faulty disks, heal all": {faulty, standard, faulty},
 	} {
-		rig := &fakeRig{}
-		_, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.RunAll(t.Context(),
+		env := &fakeEnv{}
+		_, err := Suite{Runner: fastRunner(env), Dir: t.TempDir()}.RunAll(t.Context(),
 			slices.Values(scenarios))
 		require.NoError(t, err)
 		var calls []string
-		for _, call := range rig.calls {
+		for _, call := range env.calls {
 			if call == "heal all" || call == "faulty disks" {
 				calls = append(calls, call)
 			}
@@ -515,7 +515,7 @@ func TestSuitePutsNodesOnFaultyDisksAndTakesThemOff(t *testing.T) {
 
 func TestSuiteDoesNotStartOnALeftoverThatCannotBeHealed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, err := Suite{Runner: fastRunner(&fakeRig{healErr: errors.New("stuck")})}.RunAll(t.Context(),
+		_, err := Suite{Runner: fastRunner(&fakeEnv{healErr: errors.New("stuck")})}.RunAll(t.Context(),
 			slices.Values([]Scenario{}))
 		require.Error(t, err)
 		assert.Contains(t, err.Error(),

@@ -18,7 +18,7 @@ var testFaults = []fault.Fault{
 		OnNode: true, Shortest: 2 * time.Second, Longest: 20 * time.Second}},
 	{Name: "node-cut", Overlap: fault.Overlap{
 		OnNode: true, Group: "network", Shortest: 5 * time.Second, Longest: 20 * time.Second}},
-	{Name: "packet-loss", Overlap: fault.Overlap{
+	{Name: "packets-dropped", Overlap: fault.Overlap{
 		Group: "network", Shortest: 5 * time.Second, Longest: 20 * time.Second}},
 	{Name: "balancer-killed", Overlap: fault.Overlap{
 		Group: "balancer", Shortest: time.Second, Longest: 9 * time.Second}},
@@ -104,15 +104,15 @@ func TestViolatedBoundsAreFound(t *testing.T) {
 		"a fault is too short or too long": {entry("node-killed", "rabbit1", 1, 40)},
 		"a fault ends after the plan":      {entry("node-killed", "rabbit1", 50, 65)},
 		"the faults are not ordered by start time": {entry("balancer-killed", "", 9, 12),
-			entry("packet-loss", "", 2, 8)},
+			entry("packets-dropped", "", 2, 8)},
 		// The faults do not overlap, but the second starts within recoveryTime of the end of the first.
 		"a node has two faults at once": {entry("node-killed", "rabbit1", 1, 5),
 			entry("node-cut", "rabbit1", 12, 18)},
 		"two faults of a group at once": {entry("node-cut", "rabbit1", 1, 9),
-			entry("packet-loss", "", 5, 12)},
+			entry("packets-dropped", "", 5, 12)},
 		"too many nodes are impaired at once": {entry("node-killed", "rabbit1", 1, 9),
 			entry("node-killed", "rabbit2", 5, 9)},
-		"a fault's node does not match OnNode": {entry("packet-loss", "rabbit1", 1, 9)},
+		"a fault's node does not match OnNode": {entry("packets-dropped", "rabbit1", 1, 9)},
 	} {
 		assert.Equal(t, []string{want}, violatedBounds(plan, args), "%s", plan)
 	}

@@ -30,7 +30,7 @@ import (
 func TestSlowMachines(t *testing.T) {
 	c := livetest.Open(t)
 	faults := fault.Standard()
-	wanted := cmp.Or(os.Getenv("WARREN_TEST_FAULTS"), "leader-killed,leader-stopped,leader-starved")
+	wanted := cmp.Or(os.Getenv("WARREN_TEST_FAULTS"), "leader-killed,leader-stopped,leader-cpu-throttled")
 	if wanted != "all" {
 		var err error
 		faults, err = Select(fault.All(), strings.Split(wanted, ","))
@@ -50,11 +50,11 @@ func TestSlowMachines(t *testing.T) {
 	t.Cleanup(func() { setCPUQuota(context.Background(), -1) })
 	for _, quota := range []int64{period / 2, period / 4} {
 		setCPUQuota(t.Context(), quota)
-		// The rig sets up the queue and the traffic for each scenario.
-		rig := newClusterRig(c)
+		// The environment sets up the queue and the traffic for each scenario.
+		env := newStackEnv(c)
 		suite := Suite{
-			Runner: Runner{Cluster: c, Rig: rig, Limits: busyMachineLimits()}, Run: NewRun(rig, 0), Dir: t.TempDir(),
-			Before: rig.Sweep,
+			Runner: Runner{Cluster: c, Env: env, Limits: busyMachineLimits()}, Run: NewRun(env, 0), Dir: t.TempDir(),
+			Before: env.Sweep,
 			Done:   func(s report.Scenario) { t.Logf("%s: %s%s", s.Name, s.Status(), s.Summary()) },
 		}
 		run, err := suite.RunAll(t.Context(), slices.Values(WithCalibration(OnePerFault(faults, 0), "quorum")))

@@ -20,8 +20,8 @@ import (
 
 // SoakConfig configures a soak test.
 type SoakConfig struct {
-	// Rig generates the traffic on the cluster.
-	Rig ClusterRig
+	// Env generates the traffic on the cluster.
+	Env StackEnv
 	// Workloads lists the workloads, which the rounds use in turn. If it is empty, all workloads that the
 	// cluster's RabbitMQ series supports are used.
 	Workloads []traffic.Workload
@@ -40,9 +40,9 @@ type SoakConfig struct {
 // Soak runs a soak test and returns its results. An error means that the report is incomplete. Failed
 // scenarios are recorded in the results instead.
 func Soak(ctx context.Context, cfg SoakConfig) (report.Run, error) {
-	cluster := cfg.Rig.Cluster
+	cluster := cfg.Env.Cluster
 	// Fail early if no plan can be generated with this configuration.
-	if _, err := Overlapping(ctx, cfg.Rig, cfg.MaxImpaired, cfg.Round, cfg.Seed); err != nil {
+	if _, err := Overlapping(ctx, cfg.Env, cfg.MaxImpaired, cfg.Round, cfg.Seed); err != nil {
 		return report.Run{}, err
 	}
 	suite := cfg.Suite
@@ -62,7 +62,7 @@ func Soak(ctx context.Context, cfg SoakConfig) (report.Run, error) {
 	var began time.Time // the start of the first round
 	var planErr error
 	generate := func(seed uint64) (Scenario, bool) {
-		plan, err := Overlapping(ctx, cfg.Rig, cfg.MaxImpaired, cfg.Round, seed)
+		plan, err := Overlapping(ctx, cfg.Env, cfg.MaxImpaired, cfg.Round, seed)
 		planErr = err
 		return cfg.round(plan, seed, time.Since(began)), err == nil
 	}
@@ -98,7 +98,7 @@ func (cfg SoakConfig) round(s Scenario, seed uint64, elapsed time.Duration) Scen
 	workload := cfg.Workloads[(seed-cfg.Seed)%uint64(len(cfg.Workloads))]
 	s.Name += "-" + workload.Name
 	s.Description = workload.String() + " " + s.Description
-	s.Rig = cfg.Rig.WithWorkload(workload)
+	s.Env = cfg.Env.WithWorkload(workload)
 	return s
 }
 
@@ -157,7 +157,7 @@ func calmTime(rounds []report.Scenario) time.Duration {
 		return 0
 	}
 	last := rounds[len(rounds)-1]
-	return last.Started.Add(last.Took).Sub(rounds[first].Started)
+	return last.Started.Add(last.Duration).Sub(rounds[first].Started)
 }
 
 // withoutRestarts returns a scenario in which each fault that restarts a container is replaced by one that

@@ -40,32 +40,32 @@ func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 		return Schedule{
 			{Fault: trigger, Node: victim.Name, From: 0, To: 3 * s},
 			{Fault: "packets-duplicated", From: s, To: 4 * s},
-			{Fault: "node-starved", Node: other.Name, From: s, To: 4 * s},
+			{Fault: "node-cpu-throttled", Node: other.Name, From: s, To: 4 * s},
 		}
 	}
 	for name, bug := range map[string]struct {
-		// seed introduces the bug into the ClusterRig, which configures the queue and the traffic.
-		seed func(*ClusterRig)
+		// seed introduces the bug into the StackEnv, which configures the queue and the traffic.
+		seed func(*StackEnv)
 		// trigger is the name of the fault that makes the bug lose messages.
 		trigger string
 	}{
-		"a producer that does not wait for confirms": {func(r *ClusterRig) {
+		"a producer that does not wait for confirms": {func(r *StackEnv) {
 			r.Traffic.Unconfirmed, r.Traffic.Rate = true, 400 // More messages in flight means more are lost.
 		}, "node-killed"},
-		"a consumer that acknowledges early": {func(r *ClusterRig) { r.Traffic.EarlyAck = true },
+		"a consumer that acknowledges early": {func(r *StackEnv) { r.Traffic.EarlyAck = true },
 			"node-killed"},
-		"a volume that was swapped": {func(r *ClusterRig) {
+		"a volume that was swapped": {func(r *StackEnv) {
 			r.Queue.Type, r.Traffic.Rate = topology.ClassicQueue, 20
 		}, "volume-swapped"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig := ClusterRig{
+			env := StackEnv{
 				Cluster: c,
 				Queue:   traffic.Queue{Type: topology.QuorumQueue, Node: victim.NodeName},
 				Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 100, Size: 256},
 			}
-			bug.seed(&rig)
-			require.NoError(t, rig.Sweep(t.Context()))
+			bug.seed(&env)
+			require.NoError(t, env.Sweep(t.Context()))
 			limits := DefaultLimits()
 			limits.WarmUp, limits.CoolDown, limits.Drain = time.Second, time.Second, 5*time.Second
 			planned := FromSchedule("seeded", scheduleWith(bug.trigger))
@@ -75,9 +75,9 @@ func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 				dir = filepath.Join(reports, t.Name())
 			}
 			suite := Suite{
-				Runner: Runner{Cluster: c, Rig: rig, Limits: limits}, Dir: dir, Shrink: true,
+				Runner: Runner{Cluster: c, Env: env, Limits: limits}, Dir: dir, Shrink: true,
 				Done: func(s report.Scenario) {
-					t.Logf("%s: %s%s, in %s", s.Description, s.Status(), s.Summary(), s.Took.Round(time.Second))
+					t.Logf("%s: %s%s, in %s", s.Description, s.Status(), s.Summary(), s.Duration.Round(time.Second))
 				},
 			}
 			run, err := suite.RunAll(t.Context(), slices.Values([]Scenario{planned}))
@@ -86,9 +86,9 @@ func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 			require.Equal(t, report.Failed, result.Status())
 			require.Empty(t, result.Error)
 			assert.Equal(t, checker.Lost, result.Verdict.Violations[0].Kind)
-			t.Log(result.Smallest)
-			assert.Contains(t, result.Smallest, "1 of 3 faults still fail")
-			assert.Contains(t, result.Smallest, bug.trigger)
+			t.Log(result.MinimalFailure)
+			assert.Contains(t, result.MinimalFailure, "1 of 3 faults still fail")
+			assert.Contains(t, result.MinimalFailure, bug.trigger)
 		})
 	}
 }
@@ -105,17 +105,17 @@ func TestRoundsLoseNothing(t *testing.T) {
 		require.NoError(t, err)
 		workloads = append(workloads, w)
 	}
-	rig := newClusterRig(c)
+	env := newStackEnv(c)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	completed := 0
 	run, err := Soak(ctx, SoakConfig{
-		Rig: rig, Workloads: workloads, Duration: time.Hour, Round: 20 * time.Second, Seed: 7, MaxImpaired: 1,
+		Env: env, Workloads: workloads, Duration: time.Hour, Round: 20 * time.Second, Seed: 7, MaxImpaired: 1,
 		Suite: Suite{
-			Runner: Runner{Cluster: c, Rig: rig, Limits: DefaultLimits()},
-			Run:    NewRun(rig, 7), Dir: t.TempDir(), Before: rig.Sweep,
+			Runner: Runner{Cluster: c, Env: env, Limits: DefaultLimits()},
+			Run:    NewRun(env, 7), Dir: t.TempDir(), Before: env.Sweep,
 			Done: func(s report.Scenario) {
-				t.Logf("%s: %s%s, in %s", s.Name, s.Status(), s.Summary(), s.Took.Round(time.Second))
+				t.Logf("%s: %s%s, in %s", s.Name, s.Status(), s.Summary(), s.Duration.Round(time.Second))
 				completed++
 				// Stop after the scenario that measures the machine's speed, and one round for each workload.
 				if completed == 1+len(workloads) {
@@ -130,7 +130,7 @@ func TestRoundsLoseNothing(t *testing.T) {
 		assert.Contains(t, s.Name, workloads[i].Name)
 		assert.Equal(t, report.Passed, s.Status(), "%v", s.Failures())
 		assert.Zero(t, s.Verdict.Lost.Count)
-		assert.Greater(t, s.Verdict.Acknowledged, 1000)
+		assert.Greater(t, s.Verdict.Confirmed, 1000)
 	}
 	require.ErrorIs(t, err, context.Canceled, "the soak test runs until it is canceled")
 

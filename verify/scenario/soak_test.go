@@ -126,9 +126,9 @@ func TestLongSoaksEndWithCalmRounds(t *testing.T) {
 func TestCalmRoundsAreTimed(t *testing.T) {
 	var rounds []report.Scenario
 	began := time.Now()
-	for i, name := range []string{"overlap-1-quorum", "overlap-2-stream", "calm-3-flood", "calm-4-quorum"} {
+	for i, name := range []string{"overlap-1-quorum", "overlap-2-stream", "calm-3-overflow", "calm-4-quorum"} {
 		rounds = append(rounds, report.Scenario{
-			Name: name, Started: began.Add(time.Duration(i) * time.Hour), Took: 50 * time.Minute})
+			Name: name, Started: began.Add(time.Duration(i) * time.Hour), Duration: 50 * time.Minute})
 	}
 	assert.Zero(t, calmTime(rounds[:2]))
 	assert.Equal(t, 50*time.Minute, calmTime(rounds[:3]))
@@ -220,8 +220,8 @@ func TestRoundsTakeTheWorkloadsInTurn(t *testing.T) {
 		round := cfg.round(Scenario{Name: "overlap", Description: "A plan."}, cfg.Seed+uint64(n), 0)
 		assert.Equal(t, "overlap-"+want.Name, round.Name)
 		assert.Equal(t, want.String()+" A plan.", round.Description)
-		assert.Equal(t, want, round.Rig.(ClusterRig).Traffic.Workload)
-		assert.Equal(t, want.Queue, round.Rig.(ClusterRig).Queue)
+		assert.Equal(t, want, round.Env.(StackEnv).Traffic.Workload)
+		assert.Equal(t, want.Queue, round.Env.(StackEnv).Queue)
 	}
 	for _, w := range availableWorkloads("3.10") {
 		assert.NoError(t, w.CheckSupported("3.10"))

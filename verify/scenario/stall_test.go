@@ -16,19 +16,19 @@ import (
 	"warren/verify/report"
 )
 
-// stallingRig adds a path through the load balancer to fakeRig. That path stalls during the given span, but
+// stallingEnv adds a path through the load balancer to fakeEnv. That path stalls during the given span, but
 // only until the fault is healed.
-type stallingRig struct {
-	fakeRig
+type stallingEnv struct {
+	fakeEnv
 	workload string
 	stall    history.Span
 	healed   context.Context // canceled when the fault is healed
 }
 
-func (r *stallingRig) Paths() []string { return []string{history.AnyNode, history.LoadBalancer} }
+func (r *stallingEnv) Paths() []string { return []string{history.AnyNode, history.LoadBalancer} }
 
 // startBalancedPath starts the traffic on the path that stalls.
-func (r *stallingRig) startBalancedPath(recorder *history.Recorder) {
+func (r *stallingEnv) startBalancedPath(recorder *history.Recorder) {
 	r.traffic.running.Go(func() {
 		for n := 0; ; n++ {
 			select {
@@ -46,8 +46,8 @@ func (r *stallingRig) startBalancedPath(recorder *history.Recorder) {
 	})
 }
 
-func (r *stallingRig) Start(target fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
-	running, err := r.fakeRig.Start(target, recorder)
+func (r *stallingEnv) Start(target fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
+	running, err := r.fakeEnv.Start(target, recorder)
 	if err != nil {
 		return nil, err
 	}
@@ -84,11 +84,11 @@ func TestFaultIsHeldWhileAProducerIsStalled(t *testing.T) {
 				healed, heal := context.WithCancel(t.Context())
 				defer heal()
 				f := fakeFault("broken", &fakeInjection{}, nil)
-				// The rig has no virtual address, so the runner must not wait for that path.
+				// The environment has no virtual address, so the runner must not wait for that path.
 				f.Expect = checker.Expectation{SlowOnset: test.slowOnset, MaxOutage: map[string]time.Duration{
 					"": s, history.LoadBalancer: 5 * s, history.VirtualAddress: 20 * s,
 				}}
-				runner := fastRunner(&stallingRig{workload: test.workload, stall: test.stall, healed: healed})
+				runner := fastRunner(&stallingEnv{workload: test.workload, stall: test.stall, healed: healed})
 				runner.Speed = test.speed
 				runner.Progress = func(p Progress) {
 					if p.Phase == "heal" {

@@ -39,13 +39,13 @@ type Suite struct {
 	Shrink bool
 }
 
-// NewRun returns a report that describes the cluster, the queue and the traffic of a ClusterRig, and has no
+// NewRun returns a report that describes the cluster, the queue and the traffic of a StackEnv, and has no
 // scenarios yet. seed is the run's random seed.
-func NewRun(rig ClusterRig, seed uint64) report.Run {
-	outputs := rig.Cluster.Outputs()
+func NewRun(env StackEnv, seed uint64) report.Run {
+	outputs := env.Cluster.Outputs()
 	run := report.Run{
-		Stack: rig.Cluster.Stack(), Series: outputs.RabbitMQSeries, Queue: rig.queue("").String(),
-		Traffic: rig.Traffic.String(),
+		Stack: env.Cluster.Stack(), Series: outputs.RabbitMQSeries, Queue: env.queue("").String(),
+		Traffic: env.Traffic.String(),
 		Seed:    seed, Started: time.Now(),
 	}
 	for _, node := range outputs.Nodes {
@@ -110,7 +110,7 @@ func (s Suite) RunAll(ctx context.Context, scenarios iter.Seq[Scenario]) (run re
 		}
 		planInjectedFaults := scenario.Plan != nil && len(h.Faults) > 0
 		if s.Shrink && planInjectedFaults && result.Status() == report.Failed && !interrupted(ctx) {
-			result.Smallest = s.shrink(ctx, scenario, result)
+			result.MinimalFailure = s.shrink(ctx, scenario, result)
 		}
 
 		if s.Dir != "" && result.Status() != report.Skipped {
@@ -120,7 +120,7 @@ func (s Suite) RunAll(ctx context.Context, scenarios iter.Seq[Scenario]) (run re
 			}
 		}
 		run.Scenarios = append(run.Scenarios, result)
-		run.Took = time.Since(run.Started)
+		run.Duration = time.Since(run.Started)
 		if s.Annotate != nil {
 			s.Annotate(&run)
 		}
@@ -152,7 +152,7 @@ func (s Suite) shrink(ctx context.Context, failed Scenario, original report.Scen
 		subset := FromSchedule(fmt.Sprintf("%s-part-%d", failed.Name, attempts), part)
 		subset.Plan.MaxImpaired = failed.Plan.MaxImpaired
 		subset.Plan.Find = failed.Plan.Find
-		subset.Rig = failed.Rig
+		subset.Env = failed.Env
 		if err := s.Runner.healAll(ctx); err != nil {
 			return false, err
 		}
@@ -228,5 +228,5 @@ func measuredSpeed(h history.History) history.Speed {
 	if len(h.Faults) == 0 || h.Faults[0].Injected == 0 {
 		return history.Speed{}
 	}
-	return history.Speed{Restart: h.Faults[0].Injected - h.Faults[0].Begun, Gap: checker.TypicalGap(h)}
+	return history.Speed{Restart: h.Faults[0].Injected - h.Faults[0].Started, Gap: checker.TypicalGap(h)}
 }

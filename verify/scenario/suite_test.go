@@ -33,7 +33,7 @@ func TestFaultSeedsAreDerivedFromTheRunSeed(t *testing.T) {
 		for _, name := range names {
 			scenarios = append(scenarios, Scenario{Name: name, Steps: []Step{{Fault: f}, {Fault: f}}})
 		}
-		_, err := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir(),
+		_, err := Suite{Runner: fastRunner(&fakeEnv{}), Dir: t.TempDir(),
 			Run: report.Run{Seed: seed}}.RunAll(t.Context(),
 			slices.Values(scenarios))
 		require.NoError(t, err)
@@ -88,26 +88,26 @@ func TestLimitsScaleWithMeasuredSpeed(t *testing.T) {
 			return new(fakeInjection).injection(), nil
 		}
 		scenarios[0].Steps[0].Fault = slow
-		run, err := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir()}.RunAll(t.Context(),
+		run, err := Suite{Runner: fastRunner(&fakeEnv{}), Dir: t.TempDir()}.RunAll(t.Context(),
 			slices.Values(scenarios))
 		require.NoError(t, err)
 		require.Equal(t, report.Passed, run.Status(), "%v", run.Scenarios[0].Failures())
 		assert.Equal(t, 30*time.Second, run.Speed.Restart)
-		assert.Contains(t, run.Scenarios[1].Promise, "confirms pause for no longer than 10s")
+		assert.Contains(t, run.Scenarios[1].Guarantee, "confirms pause for no longer than 10s")
 	})
 }
 
 func TestSpeedIsZeroIfTheNodeDoesNotComeBack(t *testing.T) {
 	assert.Zero(t, measuredSpeed(history.History{}))
-	assert.Zero(t, measuredSpeed(history.History{Faults: []history.FaultWindow{{Begun: time.Second}}}))
+	assert.Zero(t, measuredSpeed(history.History{Faults: []history.FaultWindow{{Started: time.Second}}}))
 }
 
 func TestMachineIsMeasuredWithLightTraffic(t *testing.T) {
-	flood, err := traffic.FindWorkload("flood")
+	overflow, err := traffic.FindWorkload("overflow")
 	require.NoError(t, err)
-	heavy := ClusterRig{Traffic: traffic.Config{Paths: make([]traffic.Path, 7), Rate: 5000, Size: 1 << 20}}
+	heavy := StackEnv{Traffic: traffic.Config{Paths: make([]traffic.Path, 7), Rate: 5000, Size: 1 << 20}}
 	want := traffic.Config{Paths: make([]traffic.Path, 1), Rate: lightRate, Workload: traffic.DefaultWorkload()}
-	assert.Equal(t, want, heavy.WithWorkload(flood).withLightTraffic().Traffic)
+	assert.Equal(t, want, heavy.WithWorkload(overflow).withLightTraffic().Traffic)
 }
 
 func TestCheckMustPassBeforeTheFaultIsHealed(t *testing.T) {
@@ -125,7 +125,7 @@ func TestCheckMustPassBeforeTheFaultIsHealed(t *testing.T) {
 				}
 				return nil
 			}
-			result, _ := fastRunner(&fakeRig{}).Run(t.Context(), Single(f, shortHold))
+			result, _ := fastRunner(&fakeEnv{}).Run(t.Context(), Single(f, shortHold))
 			assert.Equal(t, want, result.Status(), result.Error)
 			assert.Equal(t, 1, injection.healCount)
 		})
@@ -136,10 +136,10 @@ func TestScenarioRefusesAProtectedStack(t *testing.T) {
 	c, err := cluster.Open(topology.Outputs{ManagementURL: "http://127.0.0.1:1", Protected: true})
 	require.NoError(t, err)
 	defer c.Close()
-	rig := &fakeRig{}
-	runner := fastRunner(rig)
+	env := &fakeEnv{}
+	runner := fastRunner(env)
 	runner.Cluster = c
 	result, _ := runner.Run(t.Context(), scenarioWithOutageLimit())
 	assert.Contains(t, result.Error, "is protected")
-	assert.Empty(t, rig.calls)
+	assert.Empty(t, env.calls)
 }

@@ -25,7 +25,7 @@ import (
 
 // declare performs a call (a declaration, an inspection or a deletion) on an exchange or a queue. It
 // returns the classified response and the original error.
-func (conn *plainConn) declare(d history.Declaration) (history.Answer, error) {
+func (conn *plainConn) declare(d history.Declaration) (history.Response, error) {
 	if d.Resource == history.Queue {
 		return classifyAnswer(conn.declareQueue(d))
 	}
@@ -65,34 +65,34 @@ func (conn *plainConn) declareQueue(d history.Declaration) (err error) {
 	return err
 }
 
-// classifyAnswer maps the result of an AMQP call to an Answer. It returns err unchanged.
-func classifyAnswer(err error) (history.Answer, error) {
+// classifyAnswer maps the result of an AMQP call to an Response. It returns err unchanged.
+func classifyAnswer(err error) (history.Response, error) {
 	var amqpErr *amqp.Error
 	switch {
 	case err == nil:
 		return history.Done, nil
 	case !errors.As(err, &amqpErr) || !amqpErr.Server:
-		return history.NoAnswer, err
+		return history.NoResponse, err
 	// The reason is checked too, because RabbitMQ also replies with NotFound for a queue that exists but is
 	// unreachable.
 	case amqpErr.Code == amqp.NotFound && strings.HasPrefix(amqpErr.Reason, "NOT_FOUND - no "):
 		return history.NotFound, err
 	case amqpErr.Code == amqp.PreconditionFailed:
-		return history.Differs, err
+		return history.Inequivalent, err
 	}
-	return history.NoAnswer, err
+	return history.NoResponse, err
 }
 
 // declarePolicy declares, inspects or deletes a policy, through the management API of the node that the
 // path connects to. For a policy, d.Type is the max-length to declare. For Inspect, declarePolicy also
 // returns the policy's current max-length. An error means that the outcome is unknown.
 func (t *Traffic) declarePolicy(ctx context.Context, path Path, d history.Declaration) (
-	answer history.Answer, maxLength string, err error,
+	answer history.Response, maxLength string, err error,
 ) {
 	c := t.config.Cluster
 	node, err := c.Node(path.Name)
 	if err != nil {
-		return history.NoAnswer, "", err
+		return history.NoResponse, "", err
 	}
 	const maxLengthKey = "max-length"
 	resource := "policies/" + url.PathEscape(VHost) + "/" + url.PathEscape(d.Name)
@@ -100,7 +100,7 @@ func (t *Traffic) declarePolicy(ctx context.Context, path Path, d history.Declar
 	case history.Declare:
 		var length int
 		if length, err = strconv.Atoi(d.Type); err != nil {
-			return history.NoAnswer, "", err
+			return history.NoResponse, "", err
 		}
 		policy := map[string]any{
 			"pattern":    "^$", // matches no queue
@@ -122,7 +122,7 @@ func (t *Traffic) declarePolicy(ctx context.Context, path Path, d history.Declar
 		maxLength = strconv.Itoa(policy.Definition[maxLengthKey])
 	}
 	if err != nil {
-		return history.NoAnswer, "", err
+		return history.NoResponse, "", err
 	}
 	return history.Done, maxLength, nil
 }
@@ -281,7 +281,7 @@ func (t *Traffic) declareRandomly(
 		}
 		answer, err := conn.declare(d)
 		done(answer, "")
-		if answer == history.NoAnswer {
+		if answer == history.NoResponse {
 			return err
 		}
 		if err == nil {

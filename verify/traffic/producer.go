@@ -62,14 +62,14 @@ func atRate(ctx context.Context, perSecond float64) iter.Seq[int] {
 	}
 }
 
-// produce publishes at the configured rate until ctx is done. In the flood workload, it instead publishes
+// produce publishes at the configured rate until ctx is done. In the overflow workload, it instead publishes
 // one large burst per second, except for the messages that stay stored until the end of the run.
 func (t *Traffic) produce(ctx context.Context, name string, path Path, queue string, p publisher) {
 	perSecond := t.config.Rate
 	burst := 1
-	if t.config.Workload.Flood && path.Name != history.Stored {
+	if t.config.Workload.Bursts && path.Name != history.Stored {
 		perSecond = 1
-		burst = int(max(1, t.config.Rate*floodFactor))
+		burst = int(max(1, t.config.Rate*burstFactor))
 	}
 
 	prefix := strings.ReplaceAll(path.Name, " ", "-")

@@ -19,7 +19,7 @@ const maxLatencies = 1 << 20
 // the sum of NotPublished and of the outcomes in ProducerStats: Confirmed, Returned, Nacked,
 // ChannelExceptions and Unconfirmed.
 type Summary struct {
-	Requested int64 `json:"asked"`
+	Requested int64 `json:"requested"`
 	clients.ProducerStats
 	// NotPublished is the number of messages that were never attempted because the run was interrupted.
 	NotPublished int64 `json:"notPublished"`

@@ -26,8 +26,8 @@ type Workload struct {
 	FailOnce bool
 	// Hanging adds consumers that receive messages, hang, and drop their connections.
 	Hanging bool
-	// Flood makes the producers publish in bursts, at floodFactor times the normal rate.
-	Flood bool
+	// Bursts makes the producers publish in bursts, at burstFactor times the normal rate.
+	Bursts bool
 	// Priorities gives one in every urgentEvery messages a high priority.
 	Priorities bool
 	// Declaring adds clients that declare and delete exchanges, queues and policies.
@@ -35,8 +35,8 @@ type Workload struct {
 }
 
 const (
-	// floodFactor is the multiple of the normal rate at which the flood workload publishes.
-	floodFactor = 10
+	// burstFactor is the multiple of the normal rate at which the overflow workload publishes.
+	burstFactor = 10
 	// In the priorities workload, one in every urgentEvery messages has urgentPriority.
 	urgentEvery = 4
 	// urgentPriority counts as a high priority in every release series.
@@ -91,12 +91,12 @@ func Workloads() []Workload {
 			Queue:       quorum, Hanging: true,
 		},
 		{
-			Name: "flood",
+			Name: "overflow",
 			Description: fmt.Sprintf("Producers publish at %d times the normal rate, in bursts, to a queue that "+
-				"holds %d messages and rejects any more.", floodFactor, floodMaxLength),
+				"holds %d messages and rejects any more.", burstFactor, overflowMaxLength),
 			Queue: Queue{Type: topology.QuorumQueue, Arguments: map[string]any{
-				"x-max-length": floodMaxLength, "x-overflow": "reject-publish"}},
-			Flood: true,
+				"x-max-length": overflowMaxLength, "x-overflow": "reject-publish"}},
+			Bursts: true,
 		},
 		{
 			Name: "declarations",
@@ -125,8 +125,8 @@ func WorkloadNames() []string {
 	return names
 }
 
-// floodMaxLength is the length limit of the queue in the flood workload.
-const floodMaxLength = 100
+// overflowMaxLength is the length limit of the queue in the overflow workload.
+const overflowMaxLength = 100
 
 // FindWorkload returns the workload with the given name.
 func FindWorkload(name string) (Workload, error) {

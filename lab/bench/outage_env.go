@@ -19,25 +19,25 @@ import (
 	"warren/verify/traffic"
 )
 
-// rig implements scenario.Rig, the environment in which a fault scenario runs. It provides the queues and
+// outageEnv implements scenario.Environment. It provides the queues and
 // traffic for several clients during one fault, and heals the cluster in the same way as `warren verify`.
-type rig struct {
-	scenario.ClusterRig
+type outageEnv struct {
+	scenario.StackEnv
 	clients         []client
 	queueNamePrefix string          // the common prefix of the scenario's queue names
 	running         *runningClients // the clients that Start has started
 	leaderIndex     int             // the index of the node that hosts the queues' leaders
 }
 
-var _ scenario.Rig = (*rig)(nil)
+var _ scenario.Environment = (*outageEnv)(nil)
 
-func newRig(c *cluster.Cluster, clients ...client) *rig {
-	return &rig{ClusterRig: scenario.ClusterRig{Cluster: c}, clients: clients}
+func newOutageEnv(c *cluster.Cluster, clients ...client) *outageEnv {
+	return &outageEnv{StackEnv: scenario.StackEnv{Cluster: c}, clients: clients}
 }
 
-// Paths implements scenario.Rig. It returns a name for each way in which each client connects to the
+// Paths implements scenario.Environment. It returns a name for each way in which each client connects to the
 // cluster.
-func (r *rig) Paths() []string {
+func (r *outageEnv) Paths() []string {
 	var names []string
 	for _, c := range r.clients {
 		names = append(names, traffic.PathNames(c.paths(r.Cluster.Outputs(), r.leaderIndex))...)
@@ -45,9 +45,9 @@ func (r *rig) Paths() []string {
 	return names
 }
 
-// Logs implements scenario.Rig. The node logs are used to split an outage into phases. Logs that cannot be
-// read are omitted.
-func (r *rig) Logs(ctx context.Context, since, until time.Time) []report.Log {
+// Logs implements scenario.Environment. The node logs are used to split an outage into phases. Logs that
+// cannot be read are omitted.
+func (r *outageEnv) Logs(ctx context.Context, since, until time.Time) []report.Log {
 	var logs []report.Log
 	for _, node := range r.Cluster.Nodes() {
 		if text, err := r.Cluster.Logs(ctx, node.Container, since, until); err == nil {
@@ -57,9 +57,9 @@ func (r *rig) Logs(ctx context.Context, since, until time.Time) []report.Log {
 	return logs
 }
 
-// Prepare implements scenario.Rig. It declares a queue for each client, with all leaders on the same node
-// so that the fault affects every client.
-func (r *rig) Prepare(ctx context.Context, name string) (fault.Target, error) {
+// Prepare implements scenario.Environment. It declares a queue for each client, with all leaders on the
+// same node so that the fault affects every client.
+func (r *outageEnv) Prepare(ctx context.Context, name string) (fault.Target, error) {
 	now := time.Now()
 	nodes := discNodes(r.Cluster)
 	// Choose the leaders' node by the clock, so that it varies between measurements.
@@ -87,13 +87,13 @@ func discNodes(c *cluster.Cluster) []topology.NodeOutput {
 	})
 }
 
-// Clear implements scenario.Rig. It deletes the benchmark queues.
-func (r *rig) Clear(ctx context.Context, _ fault.Target) error {
+// Clear implements scenario.Environment. It deletes the benchmark queues.
+func (r *outageEnv) Clear(ctx context.Context, _ fault.Target) error {
 	return deleteBenchmarkQueues(ctx, r.Cluster)
 }
 
-// Start implements scenario.Rig.
-func (r *rig) Start(_ fault.Target, recorder *history.Recorder) (scenario.RunningTraffic, error) {
+// Start implements scenario.Environment.
+func (r *outageEnv) Start(_ fault.Target, recorder *history.Recorder) (scenario.RunningTraffic, error) {
 	ctx := context.Background()
 	running := &runningClients{recorder: recorder}
 	running.watchCtx, running.stopWatching = context.WithCancel(ctx)
@@ -173,7 +173,7 @@ type injectFunc = func(context.Context, *cluster.Cluster, fault.Target) (*fault.
 // watchBalancer wraps inject, which must be a fault that stops the load balancer. The returned function
 // calls inject, and then starts a goroutine that records an event when the load balancer accepts clients
 // again.
-func (r *rig) watchBalancer(inject injectFunc) injectFunc {
+func (r *outageEnv) watchBalancer(inject injectFunc) injectFunc {
 	return func(ctx context.Context, c *cluster.Cluster, target fault.Target) (*fault.Injection, error) {
 		injection, err := inject(ctx, c, target)
 		if err != nil {

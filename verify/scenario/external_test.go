@@ -97,9 +97,9 @@ func TestWithoutACommandNothingIsDone(t *testing.T) {
 }
 
 func TestAddressesAreValidated(t *testing.T) {
-	require.NoError(t, RemoteRig{URIs: []string{"amqp://u:p@a/", "amqps://u:p@b:5671"}}.Validate())
+	require.NoError(t, ExternalEnv{URIs: []string{"amqp://u:p@a/", "amqps://u:p@b:5671"}}.Validate())
 	invalidURIs := []string{"http://u:secret@a/", "amqp://u:secret@b/shop", "amqp://u:secret@c:x/"}
-	err := RemoteRig{URIs: invalidURIs}.Validate()
+	err := ExternalEnv{URIs: invalidURIs}.Validate()
 	require.Error(t, err)
 	assert.ErrorContains(t, err, "URL 1 is not a valid AMQP URI")
 	assert.ErrorContains(t, err, `URL 2 (b) names the virtual host "shop"`)
@@ -110,20 +110,20 @@ func TestAddressesAreValidated(t *testing.T) {
 // Each address becomes a path, which is a route with its own producer and consumer. Message IDs are derived
 // from the path's name, so two paths with the same name would send the same IDs.
 func TestDuplicateAddressIsRejected(t *testing.T) {
-	rig := RemoteRig{URIs: []string{"amqp://u:secret@lb", "amqp://u:secret@other", "amqp://u:secret@lb:5672/"}}
-	assert.EqualError(t, rig.Validate(), "URL 3 has the same address as URL 1 (lb:5672): remove one of them")
-	assert.NoError(t, RemoteRig{URIs: []string{"amqp://lb", "amqps://lb", "amqp://lb:5673"}}.Validate())
+	env := ExternalEnv{URIs: []string{"amqp://u:secret@lb", "amqp://u:secret@other", "amqp://u:secret@lb:5672/"}}
+	assert.EqualError(t, env.Validate(), "URL 3 has the same address as URL 1 (lb:5672): remove one of them")
+	assert.NoError(t, ExternalEnv{URIs: []string{"amqp://lb", "amqps://lb", "amqp://lb:5673"}}.Validate())
 }
 
 func TestPathsAreNamedWithoutCredentials(t *testing.T) {
-	rig := RemoteRig{URIs: []string{"amqp://u:secret@a/", "amqps://u:secret@b:5678/"}}
-	assert.Equal(t, []string{"any node", "a:5672", "b:5678"}, rig.Paths())
-	assert.NotContains(t, rig.Run().Stack, "secret")
+	env := ExternalEnv{URIs: []string{"amqp://u:secret@a/", "amqps://u:secret@b:5678/"}}
+	assert.Equal(t, []string{"any node", "a:5672", "b:5678"}, env.Paths())
+	assert.NotContains(t, env.Run().Stack, "secret")
 }
 
 // Errors and descriptions must not repeat a URL or a command, because either could contain a password.
 func TestPasswordsAreNotQuoted(t *testing.T) {
-	err := RemoteRig{URIs: []string{"amqp://user:secret/%@host"}}.Validate()
+	err := ExternalEnv{URIs: []string{"amqp://user:secret/%@host"}}.Validate()
 	require.Error(t, err)
 	assert.NotContains(t, err.Error(), "secret")
 

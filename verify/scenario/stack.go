@@ -23,9 +23,9 @@ import (
 // can be found and deleted.
 const QueuePrefix = "warren-verify-"
 
-// ClusterRig implements [Rig] for a running Warren stack. A rig is the environment in which scenarios run.
-// It manages the queues and the traffic, and checks and heals the cluster.
-type ClusterRig struct {
+// StackEnv implements [Environment] for a running Warren stack. It manages the queues and the traffic, and
+// checks and heals the cluster.
+type StackEnv struct {
 	Cluster *cluster.Cluster
 	// Queue is a template for the queue that carries the traffic. Its Name is ignored, because every scenario
 	// gets its own queue.
@@ -34,10 +34,10 @@ type ClusterRig struct {
 	Traffic traffic.Config
 }
 
-var _ Rig = ClusterRig{}
+var _ Environment = StackEnv{}
 
-// WithWorkload returns a copy of the rig that uses the given workload.
-func (r ClusterRig) WithWorkload(w traffic.Workload) ClusterRig {
+// WithWorkload returns a copy of the environment that uses the given workload.
+func (r StackEnv) WithWorkload(w traffic.Workload) StackEnv {
 	r.Queue = w.Queue
 	r.Traffic.Workload = w
 	if w.Queue.Count > 0 {
@@ -48,25 +48,25 @@ func (r ClusterRig) WithWorkload(w traffic.Workload) ClusterRig {
 	return r
 }
 
-// Supports reports whether a fault can be injected with the rig's type of queue.
-func (r ClusterRig) Supports(f fault.Fault) bool {
+// Supports reports whether a fault can be injected with the environment's type of queue.
+func (r StackEnv) Supports(f fault.Fault) bool {
 	return !f.QuorumOnly || r.Queue.Type == topology.QuorumQueue
 }
 
 // lightRate is a number of messages per second that is just enough to reveal gaps of a tenth of a second.
 const lightRate = 20
 
-// withLightTraffic returns a copy of the rig for measuring the speed of the machine. Heavy traffic would make
-// the machine appear slow, and so extend its own time limits. The copy uses only the first path, which is the
-// load balancer.
-func (r ClusterRig) withLightTraffic() ClusterRig {
+// withLightTraffic returns a copy of the environment for measuring the speed of the machine. Heavy traffic
+// would make the machine appear slow, and so extend its own time limits. The copy uses only the first path,
+// which is the load balancer.
+func (r StackEnv) withLightTraffic() StackEnv {
 	r.Traffic = traffic.Config{Paths: r.Traffic.Paths[:1], Rate: min(r.Traffic.Rate, lightRate)}
 	return r.WithWorkload(traffic.DefaultWorkload())
 }
 
 // Limits returns the default limits. For a workload with many queues, the warm-up and the cool-down are
 // extended by the time needed to measure the confirm rate.
-func (r ClusterRig) Limits() Limits {
+func (r StackEnv) Limits() Limits {
 	limits := DefaultLimits()
 	if r.Queue.Count > 0 {
 		limits.WarmUp += checker.RateWindow
@@ -80,13 +80,13 @@ func (r ClusterRig) Limits() Limits {
 // machine under traffic.
 const recoveryStallTimeout = 5 * time.Minute
 
-// WaitHealthy implements Rig.
-func (r ClusterRig) WaitHealthy(ctx context.Context) error {
+// WaitHealthy implements Environment.
+func (r StackEnv) WaitHealthy(ctx context.Context) error {
 	return doctor.WaitRecovered(ctx, r.Cluster, recoveryStallTimeout)
 }
 
-// HealAll implements Rig.
-func (r ClusterRig) HealAll(ctx context.Context) error {
+// HealAll implements Environment.
+func (r StackEnv) HealAll(ctx context.Context) error {
 	err := fault.HealAll(ctx, r.Cluster)
 	unreachable := r.unreachableHosts(ctx)
 	if err != nil && len(unreachable) > 0 {
@@ -97,7 +97,7 @@ func (r ClusterRig) HealAll(ctx context.Context) error {
 }
 
 // unreachableHosts returns the hosts of the nodes whose Docker engines do not respond.
-func (r ClusterRig) unreachableHosts(ctx context.Context) []string {
+func (r StackEnv) unreachableHosts(ctx context.Context) []string {
 	var hosts []string
 	for _, node := range r.Cluster.Nodes() {
 		if state, err := r.Cluster.State(ctx, node.Container); err == nil && state == cluster.StateUnreachable {
@@ -107,17 +107,17 @@ func (r ClusterRig) unreachableHosts(ctx context.Context) []string {
 	return hosts
 }
 
-// UseFaultyDisks implements Rig.
-func (r ClusterRig) UseFaultyDisks(ctx context.Context) error {
+// UseFaultyDisks implements Environment.
+func (r StackEnv) UseFaultyDisks(ctx context.Context) error {
 	return fault.UseFaultyDisks(ctx, r.Cluster)
 }
 
-// Paths implements Rig.
-func (r ClusterRig) Paths() []string { return traffic.PathNames(r.Traffic.Paths) }
+// Paths implements Environment.
+func (r StackEnv) Paths() []string { return traffic.PathNames(r.Traffic.Paths) }
 
-// Prepare implements Rig. It creates the queue for the traffic, and its companions: the queue that stores
-// messages until the end of the run, and any dead-letter queue.
-func (r ClusterRig) Prepare(ctx context.Context, scenario string) (fault.Target, error) {
+// Prepare implements Environment. It creates the queue for the traffic, and its companions: the queue that
+// stores messages until the end of the run, and any dead-letter queue.
+func (r StackEnv) Prepare(ctx context.Context, scenario string) (fault.Target, error) {
 	target := fault.Target{
 		VHost: traffic.VHost,
 		Queue: fmt.Sprintf("%s%s-%d", QueuePrefix, scenario, time.Now().Unix()),
@@ -128,14 +128,14 @@ func (r ClusterRig) Prepare(ctx context.Context, scenario string) (fault.Target,
 	return target, r.eachQueue(ctx, target, traffic.Queue.Declare)
 }
 
-// Clear implements Rig.
-func (r ClusterRig) Clear(ctx context.Context, target fault.Target) error {
+// Clear implements Environment.
+func (r StackEnv) Clear(ctx context.Context, target fault.Target) error {
 	return r.eachQueue(ctx, target, traffic.Queue.Delete)
 }
 
 // eachQueue calls do for every queue of a scenario. It processes one queue at a time, plus one more in
 // parallel for every hundred queues, up to eight in total.
-func (r ClusterRig) eachQueue(
+func (r StackEnv) eachQueue(
 	ctx context.Context, target fault.Target, do func(traffic.Queue, context.Context, *cluster.Cluster) error,
 ) error {
 	batchSize := min(1+r.Queue.Count/100, 8)
@@ -152,7 +152,7 @@ func (r ClusterRig) eachQueue(
 
 // retry calls do until it succeeds or stops making progress. The management API may time out if it is busy
 // or has just started.
-func (r ClusterRig) retry(ctx context.Context, do func(context.Context) error) error {
+func (r StackEnv) retry(ctx context.Context, do func(context.Context) error) error {
 	const stallTimeout = 2 * time.Minute
 	return wait.WhileProgressing(ctx, stallTimeout, time.Second, "a response from the management API", do)
 }
@@ -160,7 +160,7 @@ func (r ClusterRig) retry(ctx context.Context, do func(context.Context) error) e
 // queue returns the queue that carries the traffic. By default, a quorum queue gets a replica on every
 // node. A fault that takes down a majority of the queue's replicas then also takes down a majority of the
 // cluster's nodes, and a majority of the replicas of each companion queue (see Prepare).
-func (r ClusterRig) queue(name string) traffic.Queue {
+func (r StackEnv) queue(name string) traffic.Queue {
 	q := r.Queue
 	q.Name = name
 	if q.Type == topology.QuorumQueue && q.Replicas == 0 {
@@ -170,14 +170,14 @@ func (r ClusterRig) queue(name string) traffic.Queue {
 }
 
 // Sweep deletes the queues that earlier scenarios left behind.
-func (r ClusterRig) Sweep(ctx context.Context) error {
+func (r StackEnv) Sweep(ctx context.Context) error {
 	return r.retry(ctx, func(ctx context.Context) error {
 		return traffic.Sweep(ctx, r.Cluster, QueuePrefix)
 	})
 }
 
-// Start implements Rig.
-func (r ClusterRig) Start(target fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
+// Start implements Environment.
+func (r StackEnv) Start(target fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
 	config := r.Traffic
 	config.Queue = target.Queue
 	if r.Queue.Count == 0 {
@@ -191,9 +191,9 @@ func (r ClusterRig) Start(target fault.Target, recorder *history.Recorder) (Runn
 // maxLogBytes limits how much of a container's log goes into the report. A longer log is cut in the middle.
 const maxLogBytes = 48 << 10
 
-// Logs implements Rig. If a log cannot be read, the error takes its place. Passwords are redacted, in case
-// one ever appears in a log.
-func (r ClusterRig) Logs(ctx context.Context, since, until time.Time) []report.Log {
+// Logs implements Environment. If a log cannot be read, the error takes its place. Passwords are redacted,
+// in case one ever appears in a log.
+func (r StackEnv) Logs(ctx context.Context, since, until time.Time) []report.Log {
 	outputs := r.Cluster.Outputs()
 	names := make([]string, 0, len(outputs.Nodes)+1)
 	for _, node := range outputs.Nodes {
@@ -228,19 +228,19 @@ func shorten(text string, limit int) string {
 	return fmt.Sprintf("%s[... %d bytes omitted ...]\n%s", head, len(text)-len(head)-len(tail), tail)
 }
 
-// Heal heals all faults in a rig's cluster, including those injected by other processes. A first attempt
-// may fail because the Docker engine is still stopping a node at the request of a run that was killed. Heal
-// therefore retries until it succeeds or the same error has persisted for a minute.
+// Heal heals all faults in an environment's cluster, including those injected by other processes. A first
+// attempt may fail because the Docker engine is still stopping a node at the request of a run that was
+// killed. Heal therefore retries until it succeeds or the same error has persisted for a minute.
 //
 // Only the timeout can cut an attempt short. Heal ignores the cancellation of ctx, because nodes that are
 // being taken off faulty disks would otherwise stay down.
-func Heal(ctx context.Context, rig Rig, timeout time.Duration) error {
+func Heal(ctx context.Context, env Environment, timeout time.Duration) error {
 	const (
 		stallTimeout = time.Minute
 		interval     = time.Second
 	)
 	return wait.WithTimeout(context.WithoutCancel(ctx), timeout, func(ctx context.Context) error {
-		heal := func(context.Context) error { return rig.HealAll(ctx) }
+		heal := func(context.Context) error { return env.HealAll(ctx) }
 		// The first attempt does not count towards the stall timeout, so that even a slow machine gets a second
 		// attempt.
 		healErr := heal(ctx)

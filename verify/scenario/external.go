@@ -28,13 +28,12 @@ import (
 	"warren/verify/traffic"
 )
 
-// remoteStallTimeout is how long a wait for a remote cluster may go without progress before it fails.
-const remoteStallTimeout = 5 * time.Minute
+// externalStallTimeout is how long a wait for an external cluster may go without progress before it fails.
+const externalStallTimeout = 5 * time.Minute
 
-// RemoteRig is a Rig, the environment in which scenarios run, for a cluster that Warren did not create. It
-// needs only the cluster's AMQP addresses. Faults are injected by commands that the user provides. See
-// CommandFault.
-type RemoteRig struct {
+// ExternalEnv is an Environment for a cluster that Warren did not create. It needs only the cluster's AMQP
+// addresses. Faults are injected by commands that the user provides. See CommandFault.
+type ExternalEnv struct {
 	// URIs contains an AMQP URI for each node or load balancer. They include credentials, so never print them.
 	URIs []string
 	// TLS configures how clients verify the servers of amqps URIs. If it is nil, the system's CAs are used.
@@ -46,12 +45,12 @@ type RemoteRig struct {
 	Workload traffic.Workload
 }
 
-var _ Rig = RemoteRig{}
+var _ Environment = ExternalEnv{}
 
 // Validate checks the URIs. An address must not appear twice. Each address becomes a path (a route with its
 // own producer and consumer), and message IDs are derived from the path's name, so two paths with the same
 // name would hide each other's losses.
-func (r RemoteRig) Validate() error {
+func (r ExternalEnv) Validate() error {
 	var problems []error
 	seen := map[string]int{} // the position of each address in the list, starting at 1
 	for i, uri := range r.URIs {
@@ -90,7 +89,7 @@ func withoutURI(err error) error {
 
 // Available returns an error if the cluster rejects the credentials or does not support the workload. It
 // ignores addresses that are unreachable, and versions that it does not recognize.
-func (r RemoteRig) Available() error {
+func (r ExternalEnv) Available() error {
 	// A Count above 0 means that the workload uses many identical queues.
 	if r.Workload.Queue.Count > 0 {
 		return fmt.Errorf("workload %s needs a Warren stack and its faults: choose another workload, or "+
@@ -115,7 +114,7 @@ func (r RemoteRig) Available() error {
 }
 
 // paths returns one path that uses all addresses, followed by one path for each address.
-func (r RemoteRig) paths() []traffic.Path {
+func (r ExternalEnv) paths() []traffic.Path {
 	paths := []traffic.Path{{Name: history.AnyNode, Endpoints: r.URIs}}
 	for i, uri := range r.URIs {
 		name := fmt.Sprintf("address %d", i+1)
@@ -127,13 +126,13 @@ func (r RemoteRig) paths() []traffic.Path {
 	return paths
 }
 
-func (r RemoteRig) traffic() traffic.Config {
+func (r ExternalEnv) traffic() traffic.Config {
 	return traffic.Config{Paths: r.paths(), Rate: r.Rate, Size: r.Size, TLS: r.TLS, Workload: r.Workload}
 }
 
 // Run does not run anything. It returns the initial report.Run, which describes the cluster and has no
 // scenarios yet.
-func (r RemoteRig) Run() report.Run {
+func (r ExternalEnv) Run() report.Run {
 	run := report.Run{
 		Stack: "at " + r.paths()[1].Name, Queue: r.Workload.Queue.String(),
 		Traffic: r.traffic().String(), Started: time.Now(), Series: "unknown",
@@ -144,9 +143,9 @@ func (r RemoteRig) Run() report.Run {
 	return run
 }
 
-// WaitHealthy implements Rig. It waits until every address accepts clients.
-func (r RemoteRig) WaitHealthy(ctx context.Context) error {
-	return wait.WhileProgressing(ctx, remoteStallTimeout, time.Second, "all addresses",
+// WaitHealthy implements Environment. It waits until every address accepts clients.
+func (r ExternalEnv) WaitHealthy(ctx context.Context) error {
+	return wait.WhileProgressing(ctx, externalStallTimeout, time.Second, "all addresses",
 		func(context.Context) error {
 			var reachable atomic.Int32
 			err := parallel.Each(r.paths()[1:], func(path traffic.Path) error {
@@ -162,22 +161,23 @@ func (r RemoteRig) WaitHealthy(ctx context.Context) error {
 		})
 }
 
-func (r RemoteRig) connect(uri string) (*amqp.Connection, error) {
+func (r ExternalEnv) connect(uri string) (*amqp.Connection, error) {
 	return amqp.DialConfig(uri, amqp.Config{
 		Heartbeat: 10 * time.Second, TLSClientConfig: r.TLS, Dial: amqp.DefaultDial(traffic.ConnectTimeout)})
 }
 
-// UseFaultyDisks implements Rig. It always fails, because a remote cluster's disks cannot be replaced.
-func (RemoteRig) UseFaultyDisks(context.Context) error {
+// UseFaultyDisks implements Environment. It always fails, because an external cluster's disks cannot be
+// replaced.
+func (ExternalEnv) UseFaultyDisks(context.Context) error {
 	return errors.New("faulty disks cannot be used on a cluster that Warren did not create")
 }
 
-// remoteQueue is the name of the queue that carries the traffic. It is the same for every run, so that a
+// externalQueue is the name of the queue that carries the traffic. It is the same for every run, so that a
 // run can delete the queues that a killed run left behind. AMQP offers no way to list queues.
-const remoteQueue = QueuePrefix + "by-url"
+const externalQueue = QueuePrefix + "by-url"
 
-// Prepare implements Rig. It first deletes any queues from an earlier run.
-func (r RemoteRig) Prepare(ctx context.Context, _ string) (fault.Target, error) {
+// Prepare implements Environment. It first deletes any queues from an earlier run.
+func (r ExternalEnv) Prepare(ctx context.Context, _ string) (fault.Target, error) {
 	err := r.retryOnAnyAddress(ctx, func(channel *amqp.Channel) error {
 		if err := r.deleteResources(ctx, channel); err != nil {
 			return err
@@ -190,41 +190,41 @@ func (r RemoteRig) Prepare(ctx context.Context, _ string) (fault.Target, error) 
 		}
 		return nil
 	})
-	return fault.Target{VHost: traffic.VHost, Queue: remoteQueue}, err
+	return fault.Target{VHost: traffic.VHost, Queue: externalQueue}, err
 }
 
-// Clear implements Rig.
-func (r RemoteRig) Clear(ctx context.Context, _ fault.Target) error {
+// Clear implements Environment.
+func (r ExternalEnv) Clear(ctx context.Context, _ fault.Target) error {
 	return r.retryOnAnyAddress(ctx, func(channel *amqp.Channel) error { return r.deleteResources(ctx, channel) })
 }
 
 // deleteResources deletes everything that a run with any workload creates. Deleting a queue that does not
 // exist succeeds.
-func (r RemoteRig) deleteResources(ctx context.Context, channel *amqp.Channel) error {
+func (r ExternalEnv) deleteResources(ctx context.Context, channel *amqp.Channel) error {
 	// Family returns the queue and its companion queues. Setting DeadLetters includes the dead-letter queue,
 	// in case an earlier workload had one.
-	for _, q := range (traffic.Queue{Name: remoteQueue, DeadLetters: true}).Family() {
+	for _, q := range (traffic.Queue{Name: externalQueue, DeadLetters: true}).Family() {
 		if _, err := channel.QueueDelete(q.Name, false, false, false); err != nil {
 			return err
 		}
 	}
 	config := r.traffic()
-	config.Queue = remoteQueue
+	config.Queue = externalQueue
 	return traffic.DeleteDeclared(ctx, config)
 }
 
 // queue returns the queue that carries the traffic.
-func (r RemoteRig) queue() traffic.Queue {
+func (r ExternalEnv) queue() traffic.Queue {
 	q := r.Workload.Queue
-	q.Name = remoteQueue
+	q.Name = externalQueue
 	return q
 }
 
 // retryOnAnyAddress calls do with a channel to each address in turn, until one call succeeds. It retries
-// until ctx is done or remoteStallTimeout has passed. It gives up immediately if the user is missing a
+// until ctx is done or externalStallTimeout has passed. It gives up immediately if the user is missing a
 // permission.
-func (r RemoteRig) retryOnAnyAddress(ctx context.Context, do func(*amqp.Channel) error) error {
-	return wait.WhileProgressing(ctx, remoteStallTimeout, time.Second, "a response from the cluster",
+func (r ExternalEnv) retryOnAnyAddress(ctx context.Context, do func(*amqp.Channel) error) error {
+	return wait.WhileProgressing(ctx, externalStallTimeout, time.Second, "a response from the cluster",
 		func(context.Context) error {
 			var failures []error
 			for _, path := range r.paths()[1:] {
@@ -242,7 +242,7 @@ func (r RemoteRig) retryOnAnyAddress(ctx context.Context, do func(*amqp.Channel)
 		})
 }
 
-func (r RemoteRig) onChannel(uri string, do func(*amqp.Channel) error) (err error) {
+func (r ExternalEnv) onChannel(uri string, do func(*amqp.Channel) error) (err error) {
 	connection, err := r.connect(uri)
 	if err != nil {
 		return err
@@ -255,11 +255,11 @@ func (r RemoteRig) onChannel(uri string, do func(*amqp.Channel) error) (err erro
 	return do(channel)
 }
 
-// Paths implements Rig.
-func (r RemoteRig) Paths() []string { return traffic.PathNames(r.paths()) }
+// Paths implements Environment.
+func (r ExternalEnv) Paths() []string { return traffic.PathNames(r.paths()) }
 
-// Start implements Rig.
-func (r RemoteRig) Start(target fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
+// Start implements Environment.
+func (r ExternalEnv) Start(target fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
 	config := r.traffic()
 	config.Queue = target.Queue
 	// The "stored" queue is a companion queue that accumulates messages, and is consumed only at the end of
@@ -268,12 +268,12 @@ func (r RemoteRig) Start(target fault.Target, recorder *history.Recorder) (Runni
 	return traffic.Start(config, recorder)
 }
 
-// HealAll implements Rig. It does nothing, because a CommandFault is healed by its own command and no other
-// faults are known.
-func (RemoteRig) HealAll(context.Context) error { return nil }
+// HealAll implements Environment. It does nothing, because a CommandFault is healed by its own command and
+// no other faults are known.
+func (ExternalEnv) HealAll(context.Context) error { return nil }
 
-// Logs implements Rig. The logs of a remote cluster are not available.
-func (RemoteRig) Logs(context.Context, time.Time, time.Time) []report.Log { return nil }
+// Logs implements Environment. The logs of an external cluster are not available.
+func (ExternalEnv) Logs(context.Context, time.Time, time.Time) []report.Log { return nil }
 
 // interruptGrace is how long the inject command of a CommandFault may keep running after an interrupt. If
 // the command were killed immediately, an action that it had started on another machine could take effect

@@ -19,26 +19,26 @@ import (
 )
 
 // A cluster can be verified using only its addresses and a pair of shell commands that inject and heal a
-// fault. RemoteRig sets up the queues and the traffic for such a cluster.
+// fault. ExternalEnv sets up the queues and the traffic for such a cluster.
 //
 //cluster:long
 //cluster:shared
 func TestClusterIsBrokenByACommand(t *testing.T) {
 	c := livetest.Open(t)
-	rig := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Rate: 50, Size: 256,
+	env := ExternalEnv{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Rate: 50, Size: 256,
 		Workload: traffic.DefaultWorkload()}
-	require.NoError(t, rig.Available())
-	require.NoError(t, rig.Validate())
+	require.NoError(t, env.Available())
+	require.NoError(t, env.Validate())
 	node := c.Nodes()[0].Container
 	fault := CommandFault("docker kill "+node, "docker start "+node, io.Discard)
-	runner := Runner{Rig: rig, Limits: DefaultLimits()}
+	runner := Runner{Env: env, Limits: DefaultLimits()}
 	result, h := runner.Run(t.Context(), Single(fault, 10*time.Second))
 	require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Zero(t, result.Verdict.Lost.Count)
 	// The threshold only shows that a substantial amount of traffic flowed.
-	assert.Greater(t, result.Verdict.Acknowledged, 1000)
+	assert.Greater(t, result.Verdict.Confirmed, 1000)
 	require.Len(t, h.Faults, 1)
-	t.Logf("%d confirmed, %d lost; no confirm for %s", result.Verdict.Acknowledged, result.Verdict.Lost.Count,
+	t.Logf("%d confirmed, %d lost; no confirm for %s", result.Verdict.Confirmed, result.Verdict.Lost.Count,
 		result.Verdict.Overall.Confirms.Longest.Length())
 }
 
@@ -49,7 +49,7 @@ func TestClusterIsBrokenByACommand(t *testing.T) {
 func TestAWrongPasswordIsReported(t *testing.T) {
 	out := livetest.Open(t).Outputs()
 	badURI := strings.Replace(out.AMQPURLs[0], out.Password, "not-the-password", 1)
-	err := RemoteRig{URIs: []string{badURI}, Workload: traffic.DefaultWorkload()}.Available()
+	err := ExternalEnv{URIs: []string{badURI}, Workload: traffic.DefaultWorkload()}.Available()
 	require.ErrorContains(t, err, "rejected the user name or password")
 	assert.NotContains(t, err.Error(), "not-the-password")
 }
@@ -69,7 +69,7 @@ func TestAMissingPermissionIsReported(t *testing.T) {
 	uri, err := amqp.ParseURI(c.Outputs().AMQPURLs[0])
 	require.NoError(t, err)
 	uri.Username, uri.Password = "reader", "for-a-test"
-	_, err = RemoteRig{URIs: []string{uri.String()}, Workload: traffic.DefaultWorkload()}.Prepare(t.Context(),
+	_, err = ExternalEnv{URIs: []string{uri.String()}, Workload: traffic.DefaultWorkload()}.Prepare(t.Context(),
 		"no-fault")
 	assert.ErrorContains(t, err, "give the user all permissions")
 }
@@ -83,14 +83,14 @@ func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
 	c := livetest.Open(t)
 	deadLetters, err := traffic.FindWorkload("dead-letters")
 	require.NoError(t, err)
-	killedRun := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Workload: deadLetters}
+	killedRun := ExternalEnv{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Workload: deadLetters}
 	nextRun := killedRun
 	nextRun.Workload = traffic.DefaultWorkload()
 	testQueues := func() (names []string) {
 		queues, err := c.Queues(t.Context(), c.Nodes()[0])
 		require.NoError(t, err)
 		for _, q := range queues {
-			if strings.HasPrefix(q.Name, remoteQueue) {
+			if strings.HasPrefix(q.Name, externalQueue) {
 				names = append(names, q.Name)
 			}
 		}
@@ -104,7 +104,7 @@ func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
 	require.Len(t, testQueues(), 3)
 	target, err := nextRun.Prepare(t.Context(), "no-fault")
 	require.NoError(t, err)
-	assert.ElementsMatch(t, []string{remoteQueue, remoteQueue + "-stored"}, testQueues())
+	assert.ElementsMatch(t, []string{externalQueue, externalQueue + "-stored"}, testQueues())
 	require.NoError(t, nextRun.Clear(t.Context(), target))
 	assert.Empty(t, testQueues())
 }

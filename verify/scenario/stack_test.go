@@ -27,42 +27,42 @@ func TestQuorumQueuesHaveAReplicaOnEachNode(t *testing.T) {
 	})
 	require.NoError(t, err)
 	defer c.Close()
-	rig := ClusterRig{Cluster: c, Queue: traffic.Queue{Type: topology.QuorumQueue, DeadLetters: true}}
+	env := StackEnv{Cluster: c, Queue: traffic.Queue{Type: topology.QuorumQueue, DeadLetters: true}}
 	// The family consists of the main queue, the queue whose messages are not consumed until the end of the
 	// run, and the dead-letter queue.
-	family := rig.queue("x").Family()
+	family := env.queue("x").Family()
 	require.Len(t, family, 3)
 	for _, q := range family {
 		assert.Equal(t, 5, q.DeclareArguments()["x-quorum-initial-group-size"], q.Name)
 	}
-	assert.Equal(t, "a quorum queue with 5 replicas", NewRun(rig, 0).Queue)
+	assert.Equal(t, "a quorum queue with 5 replicas", NewRun(env, 0).Queue)
 
-	rig.Queue = traffic.Queue{Type: topology.ClassicQueue}
-	assert.NotContains(t, rig.queue("x").DeclareArguments(), "x-quorum-initial-group-size")
+	env.Queue = traffic.Queue{Type: topology.ClassicQueue}
+	assert.NotContains(t, env.queue("x").DeclareArguments(), "x-quorum-initial-group-size")
 }
 
 func TestUnreachableHostDoesNotPreventHealingOthers(t *testing.T) {
 	var engine enginetest.Fake
 	// Only the engine of the first host, h1, is reachable.
 	c := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(engine.Start(t))})
-	require.Error(t, ClusterRig{Cluster: c}.HealAll(t.Context()))
+	require.Error(t, StackEnv{Cluster: c}.HealAll(t.Context()))
 	require.Equal(t, "h1", c.Nodes()[0].Host)
 	assert.Contains(t, engine.Requests(), "POST /containers/"+c.Nodes()[0].Container+"/start")
 }
 
-// slowRig is a fake Rig (the environment in which scenarios run) whose HealAll takes three minutes. That is
+// slowEnv is a fake Environment whose HealAll takes three minutes. That is
 // longer than Heal's stall timeout, the one minute after which Heal gives up if the error has not changed.
 // If HealAll is canceled, it reports that the nodes were left down.
-type slowRig struct {
-	fakeRig
+type slowEnv struct {
+	fakeEnv
 	attemptsNeeded int // the number of attempts until healing succeeds
 }
 
-func (r *slowRig) HealAll(ctx context.Context) error {
+func (r *slowEnv) HealAll(ctx context.Context) error {
 	if err := wait.Sleep(ctx, 3*time.Minute); err != nil {
 		return fmt.Errorf("all nodes are dead: %w", err)
 	}
-	if err := r.fakeRig.HealAll(ctx); err != nil || r.callCount("heal all") >= r.attemptsNeeded {
+	if err := r.fakeEnv.HealAll(ctx); err != nil || r.callCount("heal all") >= r.attemptsNeeded {
 		return err
 	}
 	return errors.New("the engine does not respond")
@@ -73,15 +73,15 @@ func (r *slowRig) HealAll(ctx context.Context) error {
 func TestHealingAllIsNotCutShort(t *testing.T) {
 	for attemptsNeeded, wantHealed := range map[int]bool{1: true, 2: true, 10: false} {
 		synctest.Test(t, func(t *testing.T) {
-			rig := &slowRig{attemptsNeeded: attemptsNeeded}
-			err := fastRunner(rig).healAll(t.Context())
+			env := &slowEnv{attemptsNeeded: attemptsNeeded}
+			err := fastRunner(env).healAll(t.Context())
 			if wantHealed {
 				assert.NoError(t, err)
 			} else {
 				assert.ErrorContains(t, err, "the engine does not respond")
 			}
 			// There are at most two attempts, because the second one alone outlasts the stall timeout.
-			assert.Equal(t, min(attemptsNeeded, 2), rig.callCount("heal all"),
+			assert.Equal(t, min(attemptsNeeded, 2), env.callCount("heal all"),
 				"healing gives up when the same error persists for a minute")
 		})
 	}
@@ -91,25 +91,25 @@ func TestHealingAllIsNotCutShort(t *testing.T) {
 // that was killed. The suite must retry, rather than refuse to start.
 func TestASuiteStartsIfHealingFailsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		suite := Suite{Runner: fastRunner(&slowRig{attemptsNeeded: 2}), Dir: t.TempDir()}
+		suite := Suite{Runner: fastRunner(&slowEnv{attemptsNeeded: 2}), Dir: t.TempDir()}
 		_, err := suite.RunAll(t.Context(), slices.Values([]Scenario{}))
 		assert.NoError(t, err)
 	})
 }
 
-// interruptedRig triggers an interrupt during the call to HealAll whose number is interruptAtCall, counting
+// interruptedEnv triggers an interrupt during the call to HealAll whose number is interruptAtCall, counting
 // from 1.
-type interruptedRig struct {
-	fakeRig
+type interruptedEnv struct {
+	fakeEnv
 	interruptAtCall int
 	interrupt       context.CancelFunc
 }
 
-func (r *interruptedRig) HealAll(ctx context.Context) error {
+func (r *interruptedEnv) HealAll(ctx context.Context) error {
 	if r.callCount("heal all")+1 == r.interruptAtCall {
 		r.interrupt()
 	}
-	return r.fakeRig.HealAll(ctx)
+	return r.fakeEnv.HealAll(ctx)
 }
 
 // Healing the faults of an earlier run or scenario may kill and restart all nodes, so it must not be
@@ -129,8 +129,8 @@ func TestInterruptDoesNotCancelHealing(t *testing.T) {
 		3: {"", 1, 4},
 	} {
 		ctx, interrupt := context.WithCancel(t.Context())
-		rig := &interruptedRig{interruptAtCall: n, interrupt: interrupt}
-		run, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.RunAll(ctx,
+		env := &interruptedEnv{interruptAtCall: n, interrupt: interrupt}
+		run, err := Suite{Runner: fastRunner(env), Dir: t.TempDir()}.RunAll(ctx,
 			slices.Values([]Scenario{broken, next}))
 		if test.wantErr == "" {
 			assert.NoError(t, err)
@@ -138,7 +138,7 @@ func TestInterruptDoesNotCancelHealing(t *testing.T) {
 			assert.EqualError(t, err, test.wantErr)
 		}
 		assert.Len(t, run.Scenarios, test.scenariosRun)
-		assert.Equal(t, test.healCalls, rig.callCount("heal all"))
+		assert.Equal(t, test.healCalls, env.callCount("heal all"))
 	}
 }
 
@@ -146,10 +146,10 @@ func TestInterruptDoesNotCancelHealing(t *testing.T) {
 // that were lost meanwhile must still be reported.
 func TestLossUnderAFaultWithoutEffectIsFound(t *testing.T) {
 	for _, healthErr := range []error{nil, errors.New("rabbit2 is not running")} {
-		// The fake rig loses the first message. The loss can only be established if the cluster recovers, which
-		// it does not if healthErr is set.
-		rig := &fakeRig{healthErr: healthErr, dropsFirst: true}
-		result, _ := fastRunner(rig).Run(t.Context(),
+		// The fake environment loses the first message. The loss can only be established if the cluster recovers,
+		// which it does not if healthErr is set.
+		env := &fakeEnv{healthErr: healthErr, dropsFirst: true}
+		result, _ := fastRunner(env).Run(t.Context(),
 			Single(fakeFault("bit-flipped", nil, errors.New("the bit was not read")), shortHold))
 		assert.Contains(t, result.Error, "injecting bit-flipped: the bit was not read")
 		if healthErr == nil {

@@ -97,7 +97,7 @@ verify: bin/warren ## check that the running cluster survives a stopped, a kille
 
 .PHONY: soak
 soak: bin/warren ## inject random faults for HOURS hours (default 1); SEED=n repeats a run
-	@bin/warren soak $(STACK_FLAG) --report report --for $(or $(HOURS),1)h $(if $(SEED),--seed $(SEED))
+	@bin/warren soak $(STACK_FLAG) --report report --duration $(or $(HOURS),1)h $(if $(SEED),--seed $(SEED))
 
 .PHONY: bench
 bench: fault-tools bin/warren-lab ## run the benchmarks; prints tables and writes report/

@@ -33,9 +33,11 @@ require (
 	github.com/dlclark/regexp2 v1.11.0
 	github.com/eclipse/paho.golang v0.24.0
 	github.com/florianl/go-nfqueue/v2 v2.0.3
+	github.com/gofrs/flock v0.12.1
 	github.com/hanwen/go-fuse/v2 v2.12.1
 	github.com/moby/moby/api v1.57.1
 	github.com/moby/moby/client v0.6.4
+	github.com/moby/sys/mountinfo v0.7.2
 	github.com/prometheus/client_golang v1.23.2
 	github.com/prometheus/common v0.67.5
 	github.com/rabbitmq/rabbitmq-stream-go-client v1.7.0

@@ -72,6 +72,8 @@ type Outputs struct {
 	// AutoRepair is the value of warren:autoRepair. If it is false, the agents report problems, but do not
 	// repair them.
 	AutoRepair bool `json:"autoRepair"`
+	// FailureDetection is the value of warren:failureDetection.
+	FailureDetection FailureDetection `json:"failureDetection"`
 	// Monitoring describes how to reach the stack's Prometheus. It is nil if monitoring is disabled.
 	Monitoring *MonitoringOutput `json:"monitoring,omitempty"`
 	// CACertificate is the PEM-encoded CA certificate that clients use to verify the stack. It is empty
@@ -176,6 +178,7 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 		Stack:            c.Stack,
 		Protected:        c.Protected,
 		AutoRepair:       c.AutoRepair,
+		FailureDetection: c.FailureDetection,
 		Username:         c.Username,
 		Password:         s.AdminPassword,
 		StatsPassword:    s.StatsPassword,

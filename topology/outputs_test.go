@@ -23,7 +23,7 @@ func TestOutputsHaveTheExpectedKeys(t *testing.T) {
 	require.NoError(t, json.Unmarshal(text, &outputs))
 	assert.Equal(t, []string{
 		"amqpUrl", "amqpUrls", "application", "autoRepair", "balancedAmqpUrls", "connectionMax",
-		"internalAmqpUrl", "loadBalancer",
+		"failureDetection", "internalAmqpUrl", "loadBalancer",
 		"loadBalancers", "managementUrl", "managementUrls", "network", "nodes", "owner", "password", "protected",
 		"rabbitmqSeries", "reconcileJob", "selfTest", "stack", "statsPassword", "statsUrl", "username", "users",
 		"warrenVersion",

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"warren/internal/english"
@@ -61,13 +60,15 @@ func (o Options) prepareScenarios(ctx context.Context, env scenario.StackEnv) ([
 		return []scenario.Scenario{s}, err
 	}
 
-	available, err := scenario.AvailableFaults(env.Cluster, faults)
-	for _, f := range available {
-		if !env.Supports(f) {
-			err = errors.Join(err, fmt.Errorf("%s: needs a workload with a quorum queue", f.Name))
+	var available []fault.Fault
+	var err error
+	for _, f := range faults {
+		if reasonErr := env.Available(f); reasonErr != nil {
+			err = errors.Join(err, fmt.Errorf("%s: %w", f.Name, reasonErr))
+			continue
 		}
+		available = append(available, f)
 	}
-	available = slices.DeleteFunc(available, func(f fault.Fault) bool { return !env.Supports(f) })
 	switch {
 	case errors.Is(err, fault.ErrAvailabilityUnknown):
 		return nil, err

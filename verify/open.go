@@ -5,13 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"warren/internal/disruption"
 	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/internal/progress"
 	"warren/internal/release"
+	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/operate/doctor"
 	"warren/topology"
 	"warren/verify/fault"
 	"warren/verify/scenario"
@@ -65,6 +68,29 @@ func prepareCluster(ctx context.Context, c *cluster.Cluster, log progress.Func) 
 		return fmt.Errorf("healing the faults that an earlier run left behind: %w", err)
 	}
 	return checkOutputsAreCurrent(ctx, c)
+}
+
+// recoveryTimeout is how long [Heal] waits for the cluster to recover.
+const recoveryTimeout = 5 * time.Minute
+
+// Heal undoes the faults that a killed run left behind, even in a protected stack, and waits for the cluster
+// to recover. A failure to heal or recover is only passed to log, so examine the cluster afterwards. Heal
+// returns an error only if ctx is canceled, or if a run is still in progress and keeps the stack locked.
+func Heal(ctx context.Context, c *cluster.Cluster, log func(line string)) error {
+	if err := c.DisruptionLock().AcquireToHeal(ctx, "`warren doctor --heal`", log); err != nil {
+		return err
+	}
+	err := scenario.Heal(ctx, scenario.StackEnv{Cluster: c}, scenario.DefaultLimits().Heal)
+	c.DisruptionLock().Release() // The cluster may need another command in order to recover.
+	if err != nil {
+		progress.Func(log).Printf("Could not heal all leftover faults: %v", err)
+		return context.Cause(ctx)
+	}
+	waitHealthy := func(ctx context.Context) error { return doctor.WaitHealthy(ctx, c) }
+	if err := wait.WithTimeout(ctx, recoveryTimeout, waitHealthy); err != nil {
+		progress.Func(log).Printf("Healed the leftover faults, but the cluster has not recovered yet.")
+	}
+	return context.Cause(ctx)
 }
 
 // checkOutputsAreCurrent compares the outputs with the labels of the stack's containers. Outputs that were

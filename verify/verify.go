@@ -22,6 +22,7 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/prometheus"
 	"warren/topology"
+	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
 	"warren/verify/report"
@@ -46,29 +47,17 @@ var (
 // that have run. Run holds the stack's lock, builds the container images that the faults need, and heals the
 // cluster before it returns, even if ctx is canceled.
 func Run(ctx context.Context, outputs topology.Outputs, opts Options) (report.Run, error) {
-	if err := opts.Validate(); err != nil {
-		return report.Run{}, err
-	}
-	opts = opts.withDefaults()
-	c, err := Open(ctx, outputs, opts.progress())
-	if err != nil {
-		return report.Run{}, err
-	}
-	defer c.Close()
-
-	env, suite, err := opts.newSuite(c)
-	if err != nil {
-		return report.Run{}, err
-	}
-	scenarios, err := opts.prepareScenarios(ctx, env)
-	if err != nil {
-		return report.Run{}, err
-	}
-	if opts.Speed == (history.Speed{}) {
-		scenarios = scenario.WithCalibration(scenarios, env.Traffic.Workload.Name)
-	}
-	run, err := opts.withPrinter(suite, len(scenarios)).RunAll(ctx, slices.Values(scenarios))
-	return run, conclude(ctx, run, err)
+	return withStack(ctx, outputs, opts,
+		func(opts Options, env scenario.StackEnv, suite scenario.Suite) (report.Run, error) {
+			scenarios, err := opts.prepareScenarios(ctx, env)
+			if err != nil {
+				return report.Run{}, err
+			}
+			if opts.Speed == (history.Speed{}) {
+				scenarios = scenario.WithCalibration(scenarios, env.Traffic.Workload.Name)
+			}
+			return opts.withPrinter(suite, len(scenarios)).RunAll(ctx, slices.Values(scenarios))
+		})
 }
 
 // Soak is like [Run], but runs rounds of overlapping faults until total has passed, and also fails if the
@@ -78,6 +67,29 @@ func Soak(
 	ctx context.Context, outputs topology.Outputs, total time.Duration, opts Options,
 ) (report.Run, error) {
 	opts.Overlap = cmp.Or(opts.Overlap, new(1))
+	return withStack(ctx, outputs, opts,
+		func(opts Options, env scenario.StackEnv, suite scenario.Suite) (report.Run, error) {
+			faults := opts.SelectedFaults(outputs)
+			if err := opts.begin(ctx, env.Cluster, faults, total+scenarioOverhead); err != nil {
+				return report.Run{}, err
+			}
+			config := scenario.SoakConfig{
+				Env: env, Suite: opts.withPrinter(suite, 0),
+				Duration: total, Round: opts.Duration, Seed: opts.Seed, MaxImpaired: *opts.Overlap,
+			}
+			if opts.Workload != "" {
+				config.Workloads = []traffic.Workload{env.Traffic.Workload}
+			}
+			return scenario.Soak(ctx, config)
+		})
+}
+
+// withStack validates the options, opens the stack, and calls runSuite while it holds the stack's lock.
+// runSuite receives the options with their defaults.
+func withStack(
+	ctx context.Context, outputs topology.Outputs, opts Options,
+	runSuite func(Options, scenario.StackEnv, scenario.Suite) (report.Run, error),
+) (report.Run, error) {
 	if err := opts.Validate(); err != nil {
 		return report.Run{}, err
 	}
@@ -92,23 +104,33 @@ func Soak(
 	if err != nil {
 		return report.Run{}, err
 	}
-	faults := opts.SelectedFaults(outputs)
-	if err := opts.begin(ctx, c, faults, total+scenarioOverhead); err != nil {
-		return report.Run{}, err
-	}
-	config := scenario.SoakConfig{
-		Env: env, Suite: opts.withPrinter(suite, 0),
-		Duration: total, Round: opts.Duration, Seed: opts.Seed, MaxImpaired: *opts.Overlap,
-	}
-	if opts.Workload != "" {
-		config.Workloads = []traffic.Workload{env.Traffic.Workload}
-	}
-	run, err := scenario.Soak(ctx, config)
+	run, err := runSuite(opts, env, suite)
 	return run, conclude(ctx, run, err)
 }
 
-// Verdict returns nil if a run has passed. Otherwise, the error matches [ErrFailed] and lists the failures.
-func Verdict(run report.Run) error {
+// CheckHistories checks the history files that an earlier run has saved, and returns a report with a scenario
+// for each. It needs no cluster. It checks the messages and the time limits of the built-in faults, but
+// neither alerts nor automatic repairs. The error is nil only if every history has passed.
+func CheckHistories(files ...string) (report.Run, error) {
+	expectations := map[string]checker.Expectation{}
+	for _, f := range fault.All() {
+		expectations[f.Name] = f.Expect
+	}
+	var run report.Run
+	for _, file := range files {
+		h, err := history.Load(file)
+		if err != nil {
+			return report.Run{}, err
+		}
+		run.Scenarios = append(run.Scenarios, report.Scenario{
+			Name: h.Scenario, Started: h.Started, Duration: h.End(), Verdict: checker.Check(h, expectations),
+		})
+	}
+	return run, verdict(run)
+}
+
+// verdict returns nil if a run has passed. Otherwise, the error matches [ErrFailed] and lists the failures.
+func verdict(run report.Run) error {
 	switch run.Status() {
 	case report.Passed:
 		return nil
@@ -127,12 +149,19 @@ func Verdict(run report.Run) error {
 // conclude returns the error of a whole run. err is the error that ended the run early, if any.
 func conclude(ctx context.Context, run report.Run, err error) error {
 	if err == nil || len(run.Scenarios) > 0 {
-		err = errors.Join(err, Verdict(run))
+		err = errors.Join(err, verdict(run))
 	}
 	if err != nil && ctx.Err() != nil {
 		return fmt.Errorf("interrupted (%w): %w", ctx.Err(), err)
 	}
 	return err
+}
+
+// detectionDelays contains how much longer than by default the nodes may take to detect an unresponsive peer.
+// They need up to 1.25 times Erlang's net_ticktime, which is 20 s or 60 s instead of 5 s.
+var detectionDelays = map[topology.FailureDetection]time.Duration{
+	topology.DetectRelaxed: 20 * time.Second,
+	topology.DetectStock:   70 * time.Second,
 }
 
 // newSuite returns the queues and the traffic that the options describe, and a suite that uses them.
@@ -150,6 +179,7 @@ func (o Options) newSuite(c *cluster.Cluster) (env scenario.StackEnv, suite scen
 	runner := scenario.Runner{
 		Cluster: c, Env: env, Limits: env.Limits(), Speed: o.Speed, RequireAlerts: o.Alerts,
 	}
+	runner.Speed.DetectionDelay = detectionDelays[c.Outputs().FailureDetection]
 	runner.Limits.Drain = o.DrainTimeout
 	client, err := prometheus.NewClient(c.Outputs())
 	switch {

@@ -50,7 +50,7 @@ func TestSelectedFaults(t *testing.T) {
 	assert.Equal(t, []string{"follower-stopped", "leader-killed", "host-partitioned"}, names(Options{}, 3))
 	assert.Equal(t, fault.Names(fault.Standard()), names(Options{Set: All}, 0))
 	assert.Contains(t, names(Options{Set: All}, 3), "host-power-lost")
-	assert.Contains(t, names(Options{Alerts: true}, 0), history.NoFault)
+	assert.Contains(t, names(Options{Alerts: true}, 0), history.Baseline)
 	assert.Equal(t, fault.Names(fault.Standard()), names(Options{Alerts: true, Random: 3}, 0))
 	for _, f := range faultsNamed(t, append(names(Options{}, 0), names(Options{}, 3)...)...) {
 		assert.NotNil(t, f.Check, "%s must check the load balancer", f.Name)
@@ -211,4 +211,19 @@ func TestOutputsNeedTheirSecrets(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, []topology.NodeOutput{{Name: "rabbit1"}}, outputs.Nodes)
 	assert.Equal(t, "s3cret", outputs.Password)
+}
+
+func TestSlowerFailureDetectionExtendsOnlyTheLimitsThatDependOnIt(t *testing.T) {
+	(&enginetest.Fake{}).Start(t)
+	faults := faultsNamed(t, "leader-partitioned", "leader-killed")
+	for detection, want := range map[topology.FailureDetection]time.Duration{
+		topology.DetectFast:    20 * time.Second,
+		topology.DetectRelaxed: 40 * time.Second,
+		topology.DetectStock:   90 * time.Second,
+	} {
+		_, suite, err := Options{}.newSuite(enginetest.Open(t, topology.Config{FailureDetection: detection}))
+		require.NoError(t, err)
+		assert.Equal(t, want, faults[0].Expect.ScaledTo(suite.Runner.Speed).MaxOutage[""])
+		assert.Equal(t, 5*time.Second, faults[1].Expect.ScaledTo(suite.Runner.Speed).MaxOutage[""])
+	}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,16 +15,12 @@ import (
 	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/internal/terminal"
-	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/deadletters"
 	"warren/operate/doctor"
+	"warren/verify"
 	"warren/verify/fault"
-	"warren/verify/scenario"
 )
-
-// recoveryTimeout is how long `warren doctor --heal` waits for the cluster to recover.
-const recoveryTimeout = 5 * time.Minute
 
 func newDoctor(opts *options) *cobra.Command {
 	var heal bool
@@ -48,7 +43,10 @@ The exit status is 1 if any problem was found, including warnings.`,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			ctx := cmd.Context()
 			if heal {
-				if err := healLeftoverFaults(ctx, c, cmd.ErrOrStderr()); err != nil {
+				stopNotice := interrupt.PrintNoticeOnCancel(ctx, cmd.ErrOrStderr())
+				err := verify.Heal(ctx, c, progress.To(cmd.ErrOrStderr()))
+				stopNotice()
+				if err != nil {
 					return err
 				}
 			}
@@ -98,30 +96,6 @@ func printDeadLetterHint(ctx context.Context, out io.Writer, c *cluster.Cluster,
 				stackFlag(c.Stack()))
 		}
 	}
-}
-
-// healLeftoverFaults undoes the faults that a killed `warren verify` left behind, and waits for the cluster
-// to recover. A failure to heal or recover is only printed, because the diagnoses that follow describe what
-// is still wrong. The function returns an error only if ctx is canceled, or if a `warren verify` is still
-// running and keeps the stack locked.
-func healLeftoverFaults(ctx context.Context, c *cluster.Cluster, out io.Writer) error {
-	if err := c.DisruptionLock().AcquireToHeal(ctx, "`warren doctor --heal`", progress.To(out)); err != nil {
-		return err
-	}
-	defer c.DisruptionLock().Release()
-	stopNotice := interrupt.PrintNoticeOnCancel(ctx, out)
-	defer stopNotice()
-
-	if err := scenario.Heal(ctx, scenario.StackEnv{Cluster: c}, scenario.DefaultLimits().Heal); err != nil {
-		fmt.Fprintln(out, "Could not heal all leftover faults:", err)
-		return context.Cause(ctx)
-	}
-	c.DisruptionLock().Release() // The cluster may need another command in order to recover.
-	waitHealthy := func(ctx context.Context) error { return doctor.WaitHealthy(ctx, c) }
-	if err := wait.WithTimeout(ctx, recoveryTimeout, waitHealthy); err != nil {
-		fmt.Fprintln(out, "Healed the leftover faults, but the cluster has not recovered yet.")
-	}
-	return context.Cause(ctx)
 }
 
 // errDiagnosed makes `warren doctor` exit with status 1 after it has printed its diagnoses.

@@ -46,7 +46,7 @@ var commandGroups = []struct {
 	}},
 	{"Back up and restore:", []commandConstructor{newBackup, newRestore, newRecover}},
 	{"Migrate from another cluster:", []commandConstructor{newImport, newMigrate}},
-	{"Test fault tolerance:", []commandConstructor{newVerify, newSoak, newJudge}},
+	{"Test fault tolerance:", []commandConstructor{newVerify, newSoak}},
 	{"Other commands:", []commandConstructor{newPulumi, newEnv, newVersion, newLanguagePlugin}},
 }
 

@@ -22,10 +22,10 @@ func newSoak(opts *options) *cobra.Command {
 Never run it against a cluster in use, because the faults disrupt all clients. If you press Ctrl-C, the
 command heals the cluster before it exits.`,
 		Example: `  # Run overnight
-  warren soak --for 8h
+  warren soak --duration 8h
 
   # Repeat the faults of an earlier run by reusing its seed
-  warren soak --for 1h --seed 7`,
+  warren soak --duration 1h --seed 7`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			v.settings.Overlap = &v.overlap // Unlike in `warren verify`, -1 is not valid.
@@ -39,8 +39,9 @@ command heals the cluster before it exits.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.DurationVar(&total, "for", time.Hour, "total duration of the run")
-	flags.DurationVar(&v.settings.Duration, "round", verify.DefaultOverlapDuration, "duration of each round")
+	flags.DurationVar(&total, "duration", time.Hour, "total duration of the run")
+	flags.DurationVar(&v.settings.Duration, "round-duration", verify.DefaultOverlapDuration,
+		"duration of each round")
 	flags.IntVar(&v.overlap, "overlap", 1, "maximum number of nodes that are impaired at the same time")
 	flags.Uint64Var(&v.settings.Seed, "seed", 0,
 		"random seed for the first round (default: a new seed, which is printed)")

@@ -10,6 +10,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"warren/infra/deploy"
 	"warren/internal/interrupt"
@@ -37,13 +38,15 @@ type verifyFlags struct {
 	overlap int
 	// list prints the faults and workloads instead of running anything.
 	list bool
-	remoteFlags
+	// history checks the saved histories that the arguments name, instead of a cluster.
+	history bool
+	externalFlags
 }
 
 func newVerify(opts *options) *cobra.Command {
 	v := &verifyFlags{options: opts}
 	cmd := &cobra.Command{
-		Use:   "verify",
+		Use:   "verify [--history FILE...]",
 		Short: "Inject faults into the cluster, and check that no message is lost",
 		Long: `Send messages through the running cluster while injecting one fault after another, and healing each.
 Then check whether any confirmed message was lost, and how long clients had to wait. The command writes
@@ -71,9 +74,17 @@ command heals the cluster before it exits.`,
   warren verify --random 20 --seed 7 --duration 10m
 
   # Run overlapping faults, and reduce a failure to the fewest faults that cause it
-  warren verify --overlap 1 --seed 7 --shrink`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return v.run(cmd) },
+  warren verify --overlap 1 --seed 7 --shrink
+
+  # Check the saved histories of an earlier run again, without a cluster
+  warren verify --history report/history/*.jsonl.gz`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if v.history {
+				return cobra.MinimumNArgs(1)(cmd, args)
+			}
+			return cobra.NoArgs(cmd, args)
+		},
+		RunE: v.run,
 	}
 	flags := cmd.Flags()
 	flags.StringArrayVar(&v.faultNames, "fault", nil, "inject only the fault with this `NAME` (can be repeated)")
@@ -95,7 +106,14 @@ command heals the cluster before it exits.`,
 		"inject random overlapping faults that impair at most `N` nodes "+
 			"at a time; runs for 2 minutes unless you set --duration; -1 means no overlapping faults")
 	v.addTrafficFlags(cmd, traffic.DefaultWorkload().Name)
-	v.addRemoteFlags(cmd)
+	v.addExternalFlags(cmd)
+	flags.BoolVar(&v.history, "history", false,
+		"check the history files that are given as arguments, instead of a cluster")
+	flags.VisitAll(func(other *pflag.Flag) {
+		if other.Name != "history" {
+			cmd.MarkFlagsMutuallyExclusive("history", other.Name)
+		}
+	})
 	registerCompletion(cmd, "fault", completeFaults)
 	cmd.MarkFlagsMutuallyExclusive("fault", "all", "storage", "overlap")
 	cmd.MarkFlagsMutuallyExclusive("random", "overlap")
@@ -144,7 +162,11 @@ func (v *verifyFlags) verifyOptions(cmd *cobra.Command) (verify.Options, error) 
 	return opts, errors.Join(err, opts.Validate())
 }
 
-func (v *verifyFlags) run(cmd *cobra.Command) error {
+func (v *verifyFlags) run(cmd *cobra.Command, historyFiles []string) error {
+	if v.history {
+		run, err := verify.CheckHistories(historyFiles...)
+		return errors.Join(err, v.printReport(cmd.OutOrStdout(), run))
+	}
 	opts, err := v.verifyOptions(cmd)
 	if err != nil {
 		return err
@@ -153,7 +175,7 @@ func (v *verifyFlags) run(cmd *cobra.Command) error {
 		return v.printFaults(cmd.OutOrStdout(), opts)
 	}
 	return v.runAndPrint(cmd, func(outputs topology.Outputs) (report.Run, error) {
-		if v.isRemote() {
+		if v.isExternal() {
 			return verify.RunExternal(cmd.Context(), outputs, v.commands, opts)
 		}
 		return verify.Run(cmd.Context(), outputs, opts)
@@ -174,14 +196,11 @@ func (v *verifyFlags) runAndPrint(
 	stopNotice := interrupt.PrintNoticeOnCancel(cmd.Context(), cmd.ErrOrStderr())
 	defer stopNotice()
 	run, err := verification(outputs)
-	if len(run.Scenarios) == 0 {
-		return err
-	}
 	return errors.Join(err, v.printReport(cmd.OutOrStdout(), run))
 }
 
-// selectedOutputs returns the outputs of the cluster to verify. For a remote cluster, they may contain only
-// URLs.
+// selectedOutputs returns the outputs of the cluster to verify. For an external cluster, they may contain
+// only URLs.
 func (v *verifyFlags) selectedOutputs(ctx context.Context) (topology.Outputs, error) {
 	if len(v.urls) > 0 {
 		return topology.Outputs{AMQPURLs: v.urls}, nil
@@ -190,7 +209,7 @@ func (v *verifyFlags) selectedOutputs(ctx context.Context) (topology.Outputs, er
 		deploy.StartLogins(ctx, ".", v.stack)
 	}
 	outputs, err := v.readOutputs(ctx)
-	if errors.Is(err, cluster.ErrOnlyURLs) && v.isRemote() {
+	if errors.Is(err, cluster.ErrOnlyURLs) && v.isExternal() {
 		return outputs, nil
 	}
 	return outputs, err
@@ -198,13 +217,16 @@ func (v *verifyFlags) selectedOutputs(ctx context.Context) (topology.Outputs, er
 
 // printReport prints the result of a run and the location of its report.
 func (v *verifyFlags) printReport(out io.Writer, run report.Run) error {
+	if len(run.Scenarios) == 0 {
+		return nil
+	}
 	if v.json {
 		return report.PrintJSON(out, run)
 	}
 	if err := report.Print(out, run); err != nil {
 		return err
 	}
-	if v.settings.ReportDir == "" {
+	if v.settings.ReportDir == "" || v.history {
 		return nil
 	}
 	_, err := fmt.Fprintf(out, "The report is in %s.\n", filepath.Join(v.settings.ReportDir, report.HTMLFile))

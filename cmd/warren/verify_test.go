@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/verify"
-	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
+	"warren/verify/report"
 	"warren/verify/traffic"
 )
 
@@ -58,6 +58,7 @@ func TestVerifyRejectsInvalidFlags(t *testing.T) {
 		"none of the others can be":       {"--overlap", "1", "--fault", "leader-killed"},
 		"shrink requires overlap":         {"--random", "20", "--shrink"},
 		"[inject no-faults] were all set": {"--no-faults", "--inject", "true", "--heal", "true"},
+		"[all history] were all set":      {"--history", "file", "--all"},
 		"missing [heal]":                  {"--url", "amqp://a/", "--inject", "true"},
 		"URL 1 is not a valid AMQP URI":   {"--url", "localhost"},
 	} {
@@ -117,23 +118,23 @@ func saveHistory(t *testing.T, lost bool) string {
 	return path
 }
 
-func TestJudgeChecksSavedHistories(t *testing.T) {
-	out, err := execute(t, "judge", saveHistory(t, false), saveHistory(t, false))
+func TestVerifyChecksSavedHistories(t *testing.T) {
+	out, err := execute(t, "verify", "--history", saveHistory(t, false), saveHistory(t, false))
 	require.NoError(t, err)
 	assert.Contains(t, out, "PASSED")
 
-	out, err = execute(t, "judge", saveHistory(t, true))
+	out, err = execute(t, "verify", "--history", saveHistory(t, true))
 	require.ErrorIs(t, err, verify.ErrFailed)
 	assert.Contains(t, out, "lost: gone")
 
-	out, err = execute(t, "judge", "--json", saveHistory(t, true))
+	out, err = execute(t, "verify", "--history", "--json", saveHistory(t, true))
 	require.ErrorIs(t, err, verify.ErrFailed)
-	var results []checker.Result
-	require.NoError(t, json.Unmarshal([]byte(out), &results))
-	require.Len(t, results, 1)
-	assert.Equal(t, []string{"gone"}, results[0].Lost.IDs)
+	var run report.Run
+	require.NoError(t, json.Unmarshal([]byte(out), &run))
+	require.Len(t, run.Scenarios, 1)
+	assert.Equal(t, []string{"gone"}, run.Scenarios[0].Verdict.Lost.IDs)
 
-	_, err = execute(t, "judge", "/does/not/exist")
+	_, err = execute(t, "verify", "--history", "/does/not/exist")
 	assert.ErrorContains(t, err, "load history")
 }
 

@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
+	"github.com/gofrs/flock"
 	"github.com/moby/moby/client"
 
 	"warren/infra/preflight"
@@ -29,8 +29,8 @@ import (
 // the order of the steps.
 type RestoreTarget struct {
 	stack *Stack
-	// lock is the stack's working directory, which is locked with flock.
-	lock *os.File
+	// lock is held on the stack's working directory.
+	lock *flock.Flock
 
 	// Connect sets these fields.
 	cluster *topology.Cluster
@@ -64,17 +64,13 @@ func (s *Stack) LockForRestore(ctx context.Context) (*RestoreTarget, error) {
 		return nil, err
 	}
 
-	lock, err := os.Open(s.workDir)
+	lock := flock.New(s.workDir, flock.SetFlag(os.O_RDONLY))
+	locked, err := lock.TryLock()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("locking %s: %w", s.workDir, err)
 	}
-	err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
-	if errors.Is(err, syscall.EWOULDBLOCK) {
-		return nil, errors.Join(fmt.Errorf("another restore or recovery of stack %s is running", s.name),
-			lock.Close())
-	}
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("locking %s: %w", s.workDir, err), lock.Close())
+	if !locked {
+		return nil, fmt.Errorf("another restore or recovery of stack %s is running", s.name)
 	}
 	// Check Pulumi's lock second, because another restore also holds that lock while it deploys the stack.
 	if err := s.removeStaleLocks(ctx); err != nil {

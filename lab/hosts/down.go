@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
+
 	"warren/internal/parallel"
 	"warren/internal/wait"
 )
@@ -73,11 +75,11 @@ func (h Host) kill(ctx context.Context) error {
 
 // unmount unmounts everything below the host's directories, in the reverse order of mounting.
 func (h Host) unmount(ctx context.Context) error {
-	table, err := os.ReadFile("/proc/self/mountinfo")
+	table, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return err
 	}
-	mounts := mountsBelow(string(table), h.stateDir(), h.runDir())
+	mounts := mountsBelow(table, h.stateDir(), h.runDir())
 	for i := len(mounts) - 1; i >= 0; i-- {
 		// With --lazy, a busy mount is removed as soon as it is no longer in use, for example by a process that
 		// is about to exit. --no-canonicalize avoids any access to a FUSE mount whose server has been killed.
@@ -86,28 +88,18 @@ func (h Host) unmount(ctx context.Context) error {
 	return err
 }
 
-// mountsBelow returns the mount points below dirs, in the order in which they were mounted. table is the
-// content of /proc/self/mountinfo.
-func mountsBelow(table string, dirs ...string) []string {
+// mountsBelow returns the mount points below dirs, in the order in which they were mounted.
+func mountsBelow(table []*mountinfo.Info, dirs ...string) []string {
 	var mounts []string
-	for line := range strings.Lines(table) {
-		fields := strings.Fields(line)
-		const mountPointField = 4 // proc(5): id, parent, device, root, mount point
-		if len(fields) <= mountPointField {
-			continue
-		}
-		path := mountPathUnescaper.Replace(fields[mountPointField])
+	for _, mount := range table {
 		for _, dir := range dirs {
-			if strings.HasPrefix(path, dir+"/") {
-				mounts = append(mounts, path)
+			if strings.HasPrefix(mount.Mountpoint, dir+"/") {
+				mounts = append(mounts, mount.Mountpoint)
 			}
 		}
 	}
 	return mounts
 }
-
-// mountPathUnescaper decodes the octal escapes in the paths of /proc/self/mountinfo.
-var mountPathUnescaper = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
 
 // removeCgroups removes the control groups of the host's containers.
 func (h Host) removeCgroups() error {

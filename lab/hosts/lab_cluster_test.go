@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moby/sys/mountinfo"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -50,9 +51,9 @@ func labResources(t *testing.T, name string) []string {
 			}
 		}
 	}
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	mounts, err := mountinfo.GetMounts(nil)
 	require.NoError(t, err)
-	resources = append(resources, mountsBelow(string(mounts), filepath.Join(stateRoot, name),
+	resources = append(resources, mountsBelow(mounts, filepath.Join(stateRoot, name),
 		filepath.Join(runRoot, name))...)
 	all, err := allProcesses()
 	require.NoError(t, err)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
@@ -103,11 +104,12 @@ func TestParseStat(t *testing.T) {
 }
 
 func TestMountsBelow(t *testing.T) {
-	table := `22 1 254:0 / / rw - ext4 /dev/vda rw
-50 22 0:40 / /var/lib/warren-hosts/lab/h1/docker/a rw - fuse.fuse-overlayfs x rw
-51 22 0:41 / /var/lib/warren-hosts/lab/h10/docker/a rw - fuse.fuse-overlayfs x rw
-52 22 0:4 net:[1] /run/warren-hosts/lab/h1/a\040b rw - nsfs nsfs rw
-`
+	table := []*mountinfo.Info{
+		{Mountpoint: "/"},
+		{Mountpoint: "/var/lib/warren-hosts/lab/h1/docker/a"},
+		{Mountpoint: "/var/lib/warren-hosts/lab/h10/docker/a"},
+		{Mountpoint: "/run/warren-hosts/lab/h1/a b"},
+	}
 	assert.Equal(t, []string{"/var/lib/warren-hosts/lab/h1/docker/a", "/run/warren-hosts/lab/h1/a b"},
 		mountsBelow(table, "/var/lib/warren-hosts/lab/h1", "/run/warren-hosts/lab/h1"))
 }

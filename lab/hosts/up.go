@@ -12,7 +12,8 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
-	"syscall"
+
+	"github.com/gofrs/flock"
 
 	"warren/internal/parallel"
 )
@@ -98,15 +99,13 @@ func reserveLab(ctx context.Context, name string, network netip.Prefix, count in
 	if err := os.MkdirAll(stateRoot, 0o711); err != nil {
 		return nil, err
 	}
-	lock, err := os.OpenFile(filepath.Join(stateRoot, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
+	lock := flock.New(filepath.Join(stateRoot, "lock"))
+	if err := lock.Lock(); err != nil {
 		return nil, err
 	}
 	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		return nil, err
-	}
 	if !network.IsValid() {
+		var err error
 		if network, err = freeNetwork(); err != nil {
 			return nil, err
 		}

@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-	"syscall"
 	"testing"
 
+	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/project"
@@ -69,10 +69,9 @@ func BuildRelease(t *testing.T, dir string, flags ...string) string {
 
 	// Take a file lock, because the embedded programs are written into the repository, and the tests of
 	// several packages may do that at the same time.
-	lock, err := os.Open(filepath.Join(root, "internal", "agentbinary"))
-	require.NoError(t, err)
+	lock := flock.New(filepath.Join(root, "internal", "agentbinary"), flock.SetFlag(os.O_RDONLY))
+	require.NoError(t, lock.Lock())
 	defer lock.Close()
-	require.NoError(t, syscall.Flock(int(lock.Fd()), syscall.LOCK_EX))
 
 	runGo := func(args ...string) {
 		command := exec.CommandContext(t.Context(), "go", args...)

@@ -105,7 +105,7 @@ func (e AlertExpectation) LongestDeadline() time.Duration {
 func (e AlertExpectation) ScaledTo(speed history.Speed) AlertExpectation {
 	e.Must = slices.Clone(e.Must)
 	for i, required := range e.Must {
-		e.Must[i].Within = ScaleLimit(required.Within, speed)
+		e.Must[i].Within = ScaleLimit(required.Within, speed) + speed.DetectionDelay
 	}
 	if speed.Restart > restartAlertDelay {
 		e.May = slices.Concat(e.May, restartAlerts)
@@ -223,8 +223,8 @@ func CheckAlerts(
 // machine or its surroundings. For example, another process may fill the disk, or an alert receiver may not
 // respond. The unit tests of the rules check that these alerts do not fire without cause.
 //
-// RabbitMQFrequentRepairs is included because it covers the last hour. It fires when several earlier faults have each
-// needed a repair, so it cannot be attributed to the current fault.
+// RabbitMQFrequentRepairs is included because it covers the last hour. It fires when several earlier faults
+// have each needed a repair, so it cannot be attributed to the current fault.
 var environmentAlerts = []string{
 	"RabbitMQDiskSpaceFillingUp", "RabbitMQClockSkew", "RabbitMQCertificateExpiringSoon", "RabbitMQCertificateExpired", "AlertmanagerFailedToSendAlerts", "RabbitMQFrequentRepairs",
 }

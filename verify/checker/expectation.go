@@ -2,6 +2,7 @@ package checker
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -42,6 +43,9 @@ type Expectation struct {
 	// SlowOnset is true if the cluster is degraded for an unknown time before the fault takes effect.
 	// MaxOutage then applies only from the moment that the fault takes effect.
 	SlowOnset bool `json:"slowOnset,omitempty"`
+	// Unresponsive is true if a node stops responding without closing its connections, so that its peers must
+	// wait for a timeout. MaxOutage is then extended by history.Speed.DetectionDelay.
+	Unresponsive bool `json:"unresponsive,omitempty"`
 	// RepairedWithin, if it is not 0, means that the cluster must repair the fault itself. Within this time
 	// after the injection, every path must accept new clients, and confirm and deliver messages. If PlusBoot is
 	// true, the time that a restarted node takes to boot is added. The scenario checks this limit, not [Check].
@@ -73,6 +77,12 @@ func (e Expectation) WithSlowOnset() Expectation {
 	return e
 }
 
+// WhileUnresponsive returns a copy of the expectation with Unresponsive set.
+func (e Expectation) WhileUnresponsive() Expectation {
+	e.Unresponsive = true
+	return e
+}
+
 // grace returns Grace, or defaultGrace if it is not set.
 func (e Expectation) grace() time.Duration {
 	if e.Grace > 0 {
@@ -96,11 +106,7 @@ func (e Expectation) String() string {
 				"to %s).",
 			e.grace().Round(time.Millisecond)))
 	}
-	paths := make([]string, 0, len(e.MaxOutage))
-	for path := range e.MaxOutage {
-		paths = append(paths, path)
-	}
-	slices.Sort(paths)
+	paths := slices.Sorted(maps.Keys(e.MaxOutage))
 	for _, path := range paths {
 		sentences = append(sentences, fmt.Sprintf("Through %s, confirms pause for no longer than %s.",
 			pathName(path), e.MaxOutage[path]))

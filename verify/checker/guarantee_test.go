@@ -308,7 +308,7 @@ func TestClassicQueueKeepsMessagesWhileItsNodeIsSpared(t *testing.T) {
 
 // A fault that does nothing to the cluster does not explain any loss.
 func TestClassicQueueLosesNothingWithoutAFault(t *testing.T) {
-	for _, faultName := range []string{"no-fault"} {
+	for _, faultName := range []string{"baseline", "no-fault"} {
 		h := withFault(workloadHistory("classic"), faultName)
 		h.Deliveries = h.Deliveries[50:]
 		assert.Equal(t, []Kind{Lost}, kinds(Check(h, nil)), faultName)

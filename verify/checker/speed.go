@@ -54,6 +54,9 @@ func (e Expectation) ScaledTo(speed history.Speed) Expectation {
 	e.MaxOutage = maps.Clone(e.MaxOutage)
 	for path, base := range e.MaxOutage {
 		e.MaxOutage[path] = ScaleLimit(base, speed)
+		if e.Unresponsive {
+			e.MaxOutage[path] += speed.DetectionDelay
+		}
 	}
 	e.RepairedWithin = ScaleLimit(e.RepairedWithin, speed)
 	if e.NoConfirms {
@@ -80,20 +83,9 @@ func Slack(typicalGap time.Duration) time.Duration {
 // only a few seconds.
 func TypicalGap(h history.History) time.Duration {
 	longest := make([]time.Duration, max(1, int(h.Traffic.Length()/time.Second)))
-	var confirmed []time.Duration
-	for _, p := range h.Publishes {
-		duringTraffic := p.Done >= h.Traffic.From && p.Done <= h.Traffic.To
-		if p.Outcome == history.Confirmed && p.Path != history.Stored && duringTraffic {
-			confirmed = append(confirmed, p.Done)
-		}
-	}
-	slices.Sort(confirmed)
-
-	previous := h.Traffic.From
-	for _, moment := range append(confirmed, h.Traffic.To) {
-		second := min(int((moment-h.Traffic.From)/time.Second), len(longest)-1)
-		longest[second] = max(longest[second], moment-previous)
-		previous = moment
+	for _, gap := range findServiceGaps(h).confirms[""] {
+		second := min(int((gap.To-h.Traffic.From)/time.Second), len(longest)-1)
+		longest[second] = max(longest[second], gap.Length())
 	}
 	slices.Sort(longest)
 	return longest[len(longest)*9/10]

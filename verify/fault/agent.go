@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"warren/internal/parallel"
 	"warren/internal/peer"
 	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
@@ -151,31 +150,29 @@ func awaitAgent(ctx context.Context, c *cluster.Cluster, node topology.NodeOutpu
 	return byHand, err
 }
 
-// awaitAgents calls awaitAgent for several nodes in parallel.
-func awaitAgents(
-	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput,
-) (byHand bool, err error) {
-	results, err := parallel.Map(nodes, func(node topology.NodeOutput) (bool, error) {
-		return awaitAgent(ctx, c, node)
-	})
-	return slices.Contains(results, true), err
-}
-
 // restartStopped restarts the stopped replicas and virtual hosts of a node, if it has any.
 func restartStopped(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	if err := awaitServing(ctx, c, node); err != nil {
 		return err
 	}
-	var failures []struct{ Kind, VHost, Name, Error string }
-	if err := c.Call(ctx, node, erlang.Repair("restart_stopped", nil), &failures); err != nil {
-		return err
-	}
-	if len(failures) > 0 {
-		f := failures[0]
-		return fmt.Errorf("%s cannot repair %s (vhost %q, name %q): %s",
-			node.Name, f.Kind, f.VHost, f.Name, f.Error)
-	}
-	return nil
+	return callRestartStopped(ctx, c, node)
+}
+
+// callRestartStopped asks a serving node to restart what has stopped. It retries, because the node refuses to
+// start a virtual host that its agent is starting at the same time.
+func callRestartStopped(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	return await(ctx, effectTimeout, func(ctx context.Context) error {
+		var failures []struct{ Kind, VHost, Name, Error string }
+		if err := c.Call(ctx, node, erlang.Repair("restart_stopped", nil), &failures); err != nil {
+			return err
+		}
+		if len(failures) > 0 {
+			f := failures[0]
+			return fmt.Errorf("%s cannot repair %s (vhost %q, name %q): %s",
+				node.Name, f.Kind, f.VHost, f.Name, f.Error)
+		}
+		return nil
+	})
 }
 
 // killAndStart restarts a node that is too damaged to stop gracefully.

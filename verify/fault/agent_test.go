@@ -1,6 +1,7 @@
 package fault
 
 import (
+	"encoding/base64"
 	"net/http"
 	"testing"
 
@@ -68,4 +69,16 @@ func TestFullDiskMustStopTheRaftSystem(t *testing.T) {
 	require.ErrorContains(t, checkRaftStopped(t.Context(), c, c.Nodes()[0]), "are running")
 	require.ErrorContains(t, checkRaftStopped(t.Context(), c, c.Nodes()[0]), "has restarted")
 	require.NoError(t, checkRaftStopped(t.Context(), c, c.Nodes()[0]))
+}
+
+func TestHealingWaitsForARepairThatTheAgentHasBegun(t *testing.T) {
+	response := `{"result": [{"kind": "vhost-stopped", "error": "RabbitMQ is restarting it"}]}`
+	engine := &enginetest.Fake{Run: func([]string) (string, int) {
+		output := "warren-answer:" + base64.StdEncoding.EncodeToString([]byte(response))
+		response = `{"result": []}`
+		return output, 0
+	}}
+	engine.Start(t)
+	c := enginetest.Open(t, topology.Config{})
+	require.NoError(t, callRestartStopped(t.Context(), c, c.Nodes()[0]))
 }

@@ -119,7 +119,7 @@ func Standard() []Fault {
 func Storage() []Fault {
 	faults := slices.Clone(storageFaults)
 	for i := range faults {
-		faults[i].FaultyDisks, faults[i].Requires = true, needsFaultyDisks(3)
+		faults[i].FaultyDisks, faults[i].Requires = true, needsFaultyDisks
 	}
 	return faults
 }

@@ -21,7 +21,7 @@ import (
 // confirm again within failoverLimit.
 //
 // The limits assume that nodes detect each other's failure quickly, as they do by default, and include a
-// margin. They are extended on a slow machine. See checker.ScaleLimit.
+// margin. They are extended on a slow machine. See checker.ScaleLimit and Expectation.Unresponsive.
 func ExpectWithin(anyPathLimit, failoverLimit time.Duration) checker.Expectation {
 	return checker.Expectation{MaxOutage: map[string]time.Duration{
 		"": anyPathLimit, history.AnyNode: failoverLimit, history.LoadBalancer: failoverLimit,
@@ -67,8 +67,8 @@ const isolationHold = 40 * time.Second
 // that may fire. Soon, AfterRestart and the similar constants are deadlines.
 var (
 	nodeDown = checker.MustFire("RabbitMQNodeDown", checker.AfterRestart)
-	// RabbitMQBackendServerDown and RabbitMQReplicaOffline fire if a partition lasts for more than two minutes. It can last that long
-	// with --duration, and on a slow machine.
+	// RabbitMQBackendServerDown and RabbitMQReplicaOffline fire if a partition lasts for more than two
+	// minutes. It can last that long with --duration, and on a slow machine.
 	partitioned = checker.MustFire("RabbitMQNetworkPartition", checker.Soon, "RabbitMQBackendServerDown", "RabbitMQReplicaOffline")
 	// A link that flaps or loses packets may be detected as a partition.
 	mayLookPartitioned = checker.MayFire("RabbitMQNetworkPartition")
@@ -176,7 +176,7 @@ var processFaults = []Fault{
 		Name:        "leader-paused",
 		Description: "All processes of the leader are paused. Its connections stay open but unresponsive.",
 		Hold:        12 * time.Second,
-		Expect:      ExpectWithin(15*time.Second, 20*time.Second),
+		Expect:      ExpectWithin(15*time.Second, 20*time.Second).WhileUnresponsive(),
 		Alerts:      nodeDown.Allowing("RabbitMQNetworkPartition"),
 		NoRepairs:   true,
 		Inject:      on(leader, pause),
@@ -233,7 +233,7 @@ var networkFaults = []Fault{
 		Description: "The leader is partitioned from its peers. The load balancer can still reach it, and must " +
 			"route around it.",
 		Hold:      15 * time.Second,
-		Expect:    ExpectWithin(20*time.Second, 30*time.Second),
+		Expect:    ExpectWithin(20*time.Second, 30*time.Second).WhileUnresponsive(),
 		Alerts:    partitioned.Allowing("RabbitMQNoPublisherConfirms"),
 		NoRepairs: true,
 		Requires:  needsNodesAndTools(3),
@@ -244,7 +244,7 @@ var networkFaults = []Fault{
 		Name:        "follower-partitioned",
 		Description: "A follower is partitioned from its peers. Clients and the load balancer can still reach it.",
 		Hold:        15 * time.Second,
-		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
+		Expect:      ExpectWithin(20*time.Second, 30*time.Second).WhileUnresponsive(),
 		Alerts:      partitioned,
 		NoRepairs:   true,
 		Requires:    needsNodesAndTools(3),
@@ -254,7 +254,7 @@ var networkFaults = []Fault{
 		Name:        "pair-partitioned",
 		Description: "The first two nodes are partitioned from each other. The other nodes can still reach both.",
 		Hold:        15 * time.Second,
-		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
+		Expect:      ExpectWithin(20*time.Second, 30*time.Second).WhileUnresponsive(),
 		Alerts:      partitioned,
 		NoRepairs:   true,
 		Requires:    needsNodesAndTools(3),
@@ -264,7 +264,7 @@ var networkFaults = []Fault{
 		Name:        "majorities-ring",
 		Description: "Every node can reach a majority, but no two nodes reach the same majority.",
 		Hold:        15 * time.Second,
-		Expect:      ExpectWithin(30*time.Second, 45*time.Second),
+		Expect:      ExpectWithin(30*time.Second, 45*time.Second).WhileUnresponsive(),
 		Alerts:      partitioned,
 		NoRepairs:   true,
 		Requires:    needsNodesAndTools(minRingNodes),
@@ -274,7 +274,7 @@ var networkFaults = []Fault{
 		Name:        "leader-partitioned-one-way",
 		Description: "All packets from the leader to its peers are dropped. It still receives their packets.",
 		Hold:        15 * time.Second,
-		Expect:      ExpectWithin(20*time.Second, 30*time.Second),
+		Expect:      ExpectWithin(20*time.Second, 30*time.Second).WhileUnresponsive(),
 		Alerts:      partitioned,
 		NoRepairs:   true,
 		Requires:    needsNodesAndTools(3),
@@ -285,7 +285,7 @@ var networkFaults = []Fault{
 		Description: "The leader and the load balancer are partitioned from each other. The nodes can still " +
 			"reach each other.",
 		Hold:         10 * time.Second,
-		Expect:       ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.AllNodes),
+		Expect:       ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.AllNodes).WhileUnresponsive(),
 		Alerts:       checker.MustFire("RabbitMQBackendServerDown", checker.AfterRestart),
 		StaysHealthy: true,
 		NoRepairs:    true,
@@ -400,7 +400,7 @@ var overloadFaults = []Fault{
 		Name:        "leader-paused-long",
 		Description: "All processes of the leader are paused for two minutes, so its peers consider it down.",
 		Hold:        2 * time.Minute,
-		Expect:      ExpectWithin(15*time.Second, 20*time.Second),
+		Expect:      ExpectWithin(15*time.Second, 20*time.Second).WhileUnresponsive(),
 		Alerts:      nodeDown.Allowing("RabbitMQNetworkPartition", "RabbitMQBackendServerDown"),
 		NoRepairs:   true,
 		Inject:      on(leader, pause),
@@ -409,7 +409,7 @@ var overloadFaults = []Fault{
 		Name:        "minority-paused",
 		Description: "All processes are paused on as many nodes as the queue can lose without losing its quorum.",
 		Hold:        12 * time.Second,
-		Expect:      ExpectWithin(15*time.Second, 20*time.Second),
+		Expect:      ExpectWithin(15*time.Second, 20*time.Second).WhileUnresponsive(),
 		// This fault pauses two of five nodes. An application's queue with three replicas may have two of them on
 		// those nodes, and then has no leader.
 		Alerts:    nodeDown.Allowing("RabbitMQNetworkPartition", "RabbitMQBackendServerDown", "RabbitMQQueueWithoutLeader"),
@@ -602,6 +602,7 @@ var damageFaults = []Fault{
 		Hold:        2 * time.Minute,
 		Expect: checker.Expectation{
 			MaxOutage:      ExpectWithin(15*time.Second, 20*time.Second).MaxOutage,
+			Unresponsive:   true,
 			RepairedWithin: 3 * time.Minute, PlusBoot: true,
 		},
 		Alerts:   damagedNode,
@@ -762,7 +763,7 @@ var storageFaults = []Fault{
 // harmlessFaults are not failures, so no alert may fire during them.
 var harmlessFaults = []Fault{
 	{
-		Name:        history.NoFault,
+		Name:        history.Baseline,
 		Description: "Nothing is done for ten minutes.",
 		Hold:        10 * time.Minute,
 		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
@@ -785,7 +786,7 @@ var hostFaults = []Fault{
 		Name:        "host-power-lost",
 		Description: "The host of the queue's leader loses power. Its processes and its network stop at once.",
 		Hold:        10 * time.Second,
-		Expect:      expectOnHosts(5*time.Second, 10*time.Second),
+		Expect:      expectOnHosts(5*time.Second, 10*time.Second).WhileUnresponsive(),
 		Alerts:      hostDown,
 		Requires:    needsLab,
 		Inject:      powerOffLeaderHost,
@@ -794,7 +795,7 @@ var hostFaults = []Fault{
 		Name:        "virtual-address-host-power-lost",
 		Description: "The host that has the virtual address loses power.",
 		Hold:        10 * time.Second,
-		Expect:      expectOnHosts(5*time.Second, 10*time.Second),
+		Expect:      expectOnHosts(5*time.Second, 10*time.Second).WhileUnresponsive(),
 		Alerts:      checker.MustFire("RabbitMQLoadBalancerDown", checker.Soon).Allowing(hostDown.May...),
 		Requires:    needsVirtualAddress,
 		Inject:      powerOffVirtualAddressHost,
@@ -803,7 +804,7 @@ var hostFaults = []Fault{
 		Name:        "host-unplugged",
 		Description: "The network cable of the leader's host is unplugged. Its processes keep running.",
 		Hold:        15 * time.Second,
-		Expect:      expectOnHosts(15*time.Second, 20*time.Second),
+		Expect:      expectOnHosts(15*time.Second, 20*time.Second).WhileUnresponsive(),
 		Alerts:      hostDown,
 		NoRepairs:   true,
 		Requires:    needsLab,
@@ -814,7 +815,7 @@ var hostFaults = []Fault{
 		Description: "The leader's host, including its load balancer, is partitioned from all other hosts. " +
 			"Clients can still reach every host.",
 		Hold:      isolationHold,
-		Expect:    expectOnHosts(15*time.Second, 30*time.Second),
+		Expect:    expectOnHosts(15*time.Second, 30*time.Second).WhileUnresponsive(),
 		Alerts:    hostDown,
 		NoRepairs: true,
 		Requires:  needsHosts,
@@ -825,7 +826,7 @@ var hostFaults = []Fault{
 		Name:        "zone-partitioned",
 		Description: "All hosts in the leader's zone are partitioned from the hosts in the other zones.",
 		Hold:        isolationHold,
-		Expect:      expectOnHosts(15*time.Second, 30*time.Second),
+		Expect:      expectOnHosts(15*time.Second, 30*time.Second).WhileUnresponsive(),
 		Alerts:      hostDown,
 		NoRepairs:   true,
 		Requires:    needsZones,

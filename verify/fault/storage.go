@@ -47,26 +47,25 @@ func healDisks(ctx context.Context, c *cluster.Cluster, v victims, i *Injection)
 	if err := startAll(ctx, c, v.containers...); err != nil {
 		return err
 	}
-	byHand, err := awaitAgents(ctx, c, v.nodes)
+	byHand, err := parallel.Map(v.nodes, func(node topology.NodeOutput) (bool, error) {
+		return awaitAgent(ctx, c, node)
+	})
 	if err != nil {
 		return err
 	}
-	if byHand {
+	if slices.Contains(byHand, true) {
 		i.HealingNote = "the test repaired " + v.name + ", because automatic repairs were turned off or had " +
 			"used up their budget"
 	}
 	return awaitRecovered(ctx, c)
 }
 
-// needsFaultyDisks returns a function for Fault.Requires. The function checks that the cluster has at least
-// the given number of nodes, and that faulty disks can be mounted.
-func needsFaultyDisks(minNodes int) func(*cluster.Cluster) error {
-	return func(c *cluster.Cluster) error {
-		if err := needsNodes(minNodes)(c); err != nil {
-			return err
-		}
-		return CanMountDisks(context.Background(), c)
+// needsFaultyDisks checks that the cluster has at least three nodes, and that faulty disks can be mounted.
+func needsFaultyDisks(c *cluster.Cluster) error {
+	if err := needsNodes(3)(c); err != nil {
+		return err
 	}
+	return CanMountDisks(context.Background(), c)
 }
 
 // These patterns match a node's files by their path in its volume.

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/fault"
@@ -23,12 +24,12 @@ import (
 )
 
 // This test runs every disk fault, or the faults in the comma-separated list WARREN_TEST_FAULTS. It needs
-// traffic, because these faults only take effect when a node uses its disk.
+// traffic, because these faults only take effect when a node uses its disk. It has a stack of its own,
+// because it needs the agents' repair budget, and uses it up.
 //
 //cluster:long
-//cluster:shared
 func TestFaultyDisksUnderTraffic(t *testing.T) {
-	c := livetest.Open(t)
+	c := livetest.Connect(t, livestack.New(t, nil).MustUp())
 	env := scenario.StackEnv{
 		Cluster: c,
 		Queue:   traffic.Queue{Type: "quorum"},

@@ -35,31 +35,24 @@ func (h History) Write(w io.Writer) error {
 	encoder := json.NewEncoder(buffered)
 	encoder.SetEscapeHTML(false)
 
-	if err := encoder.Encode(line{Records: h.recordCount(), History: &h}); err != nil {
-		return err
-	}
+	lines := []line{{Records: h.recordCount(), History: &h}}
 	for i := range h.Faults {
-		if err := encoder.Encode(line{Fault: &h.Faults[i]}); err != nil {
-			return err
-		}
+		lines = append(lines, line{Fault: &h.Faults[i]})
 	}
 	for i := range h.Events {
-		if err := encoder.Encode(line{Event: &h.Events[i]}); err != nil {
-			return err
-		}
+		lines = append(lines, line{Event: &h.Events[i]})
 	}
 	for i := range h.Publishes {
-		if err := encoder.Encode(line{Publish: &h.Publishes[i]}); err != nil {
-			return err
-		}
+		lines = append(lines, line{Publish: &h.Publishes[i]})
 	}
 	for i := range h.Deliveries {
-		if err := encoder.Encode(line{Delivery: &h.Deliveries[i]}); err != nil {
-			return err
-		}
+		lines = append(lines, line{Delivery: &h.Deliveries[i]})
 	}
 	for i := range h.Declarations {
-		if err := encoder.Encode(line{Declaration: &h.Declarations[i]}); err != nil {
+		lines = append(lines, line{Declaration: &h.Declarations[i]})
+	}
+	for _, l := range lines {
+		if err := encoder.Encode(l); err != nil {
 			return err
 		}
 	}

@@ -104,11 +104,15 @@ type FaultWindow struct {
 	Healed  time.Duration `json:"healed,omitempty"`
 }
 
-// NoFault is the name of the placeholder fault that does nothing to the cluster.
-const NoFault = "no-fault"
+// These are the names of the placeholder faults that do nothing to the cluster. Baseline is a built-in fault
+// with time limits, and NoFault belongs to `warren verify --no-faults`, which has no limits.
+const (
+	Baseline = "baseline"
+	NoFault  = "no-fault"
+)
 
 // Harmless reports whether the window belongs to a fault that has no effect.
-func (f FaultWindow) Harmless() bool { return f.Fault == NoFault }
+func (f FaultWindow) Harmless() bool { return f.Fault == Baseline || f.Fault == NoFault }
 
 // Span is a time interval.
 type Span struct {
@@ -143,6 +147,9 @@ type Speed struct {
 	// Gap is how long confirms pause in undisturbed traffic. The longest pause is determined for each second,
 	// and Gap is the 90th percentile of these values.
 	Gap time.Duration `json:"gap"`
+	// DetectionDelay is how much longer than by default the nodes take to detect an unresponsive peer. It is
+	// not measured, but follows from warren:failureDetection.
+	DetectionDelay time.Duration `json:"detectionDelay,omitempty"`
 }
 
 // History is the record of one run. Publishes, Deliveries and Events are sorted by At.

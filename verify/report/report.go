@@ -105,7 +105,7 @@ type Log struct {
 // SpeedNote describes the speed of the machine and its effect on the outage limits, which are the longest
 // interruptions of traffic that a scenario tolerates. It is empty if the speed was not measured.
 func (r Run) SpeedNote() string {
-	if r.Speed == (history.Speed{}) {
+	if r.Speed.Restart == 0 {
 		return ""
 	}
 	// The note shows the effect by scaling one limit as an example.

@@ -172,17 +172,24 @@ func (ExternalEnv) UseFaultyDisks(context.Context) error {
 	return errors.New("faulty disks cannot be used on a cluster that Warren did not create")
 }
 
-// externalQueue is the name of the queue that carries the traffic. It is the same for every run, so that a
-// run can delete the queues that a killed run left behind. AMQP offers no way to list queues.
-const externalQueue = QueuePrefix + "by-url"
+// externalQueue returns the name of the queue that carries a scenario's traffic. It is the same for every
+// run, so that a run can delete the queues that a killed run left behind. AMQP offers no way to list queues.
+func externalQueue(scenario string) string {
+	// A run without faults takes no lock, so its queues must not be among those that a fault test deletes.
+	if scenario == history.NoFault {
+		return "warren-no-fault"
+	}
+	return QueuePrefix + "by-url"
+}
 
 // Prepare implements Environment. It first deletes any queues from an earlier run.
-func (r ExternalEnv) Prepare(ctx context.Context, _ string) (fault.Target, error) {
+func (r ExternalEnv) Prepare(ctx context.Context, scenario string) (fault.Target, error) {
+	name := externalQueue(scenario)
 	err := r.retryOnAnyAddress(ctx, func(channel *amqp.Channel) error {
-		if err := r.deleteResources(ctx, channel); err != nil {
+		if err := r.deleteResources(ctx, channel, name); err != nil {
 			return err
 		}
-		for _, q := range r.queue().Family() {
+		for _, q := range r.queue(name).Family() {
 			_, err := channel.QueueDeclare(q.Name, true, false, false, false, amqp.Table(q.DeclareArguments()))
 			if err != nil {
 				return err
@@ -190,33 +197,35 @@ func (r ExternalEnv) Prepare(ctx context.Context, _ string) (fault.Target, error
 		}
 		return nil
 	})
-	return fault.Target{VHost: traffic.VHost, Queue: externalQueue}, err
+	return fault.Target{VHost: traffic.VHost, Queue: name}, err
 }
 
 // Clear implements Environment.
-func (r ExternalEnv) Clear(ctx context.Context, _ fault.Target) error {
-	return r.retryOnAnyAddress(ctx, func(channel *amqp.Channel) error { return r.deleteResources(ctx, channel) })
+func (r ExternalEnv) Clear(ctx context.Context, target fault.Target) error {
+	return r.retryOnAnyAddress(ctx, func(channel *amqp.Channel) error {
+		return r.deleteResources(ctx, channel, target.Queue)
+	})
 }
 
 // deleteResources deletes everything that a run with any workload creates. Deleting a queue that does not
 // exist succeeds.
-func (r ExternalEnv) deleteResources(ctx context.Context, channel *amqp.Channel) error {
+func (r ExternalEnv) deleteResources(ctx context.Context, channel *amqp.Channel, name string) error {
 	// Family returns the queue and its companion queues. Setting DeadLetters includes the dead-letter queue,
 	// in case an earlier workload had one.
-	for _, q := range (traffic.Queue{Name: externalQueue, DeadLetters: true}).Family() {
+	for _, q := range (traffic.Queue{Name: name, DeadLetters: true}).Family() {
 		if _, err := channel.QueueDelete(q.Name, false, false, false); err != nil {
 			return err
 		}
 	}
 	config := r.traffic()
-	config.Queue = externalQueue
+	config.Queue = name
 	return traffic.DeleteDeclared(ctx, config)
 }
 
 // queue returns the queue that carries the traffic.
-func (r ExternalEnv) queue() traffic.Queue {
+func (r ExternalEnv) queue(name string) traffic.Queue {
 	q := r.Workload.Queue
-	q.Name = externalQueue
+	q.Name = name
 	return q
 }
 
@@ -264,7 +273,7 @@ func (r ExternalEnv) Start(target fault.Target, recorder *history.Recorder) (Run
 	config.Queue = target.Queue
 	// The "stored" queue is a companion queue that accumulates messages, and is consumed only at the end of
 	// the run.
-	config.Stored = traffic.Stored{Queue: r.queue().Stored().Name, Endpoints: r.URIs}
+	config.Stored = traffic.Stored{Queue: r.queue(target.Queue).Stored().Name, Endpoints: r.URIs}
 	return traffic.Start(config, recorder)
 }
 

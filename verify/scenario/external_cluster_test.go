@@ -86,11 +86,12 @@ func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
 	killedRun := ExternalEnv{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Workload: deadLetters}
 	nextRun := killedRun
 	nextRun.Workload = traffic.DefaultWorkload()
+	name := externalQueue("command")
 	testQueues := func() (names []string) {
 		queues, err := c.Queues(t.Context(), c.Nodes()[0])
 		require.NoError(t, err)
 		for _, q := range queues {
-			if strings.HasPrefix(q.Name, externalQueue) {
+			if strings.HasPrefix(q.Name, name) {
 				names = append(names, q.Name)
 			}
 		}
@@ -102,9 +103,9 @@ func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
 	// The dead-letters workload has a main queue, a dead-letter queue, and a queue that stores messages until
 	// the end of the run.
 	require.Len(t, testQueues(), 3)
-	target, err := nextRun.Prepare(t.Context(), "no-fault")
+	target, err := nextRun.Prepare(t.Context(), "command")
 	require.NoError(t, err)
-	assert.ElementsMatch(t, []string{externalQueue, externalQueue + "-stored"}, testQueues())
+	assert.ElementsMatch(t, []string{name, name + "-stored"}, testQueues())
 	require.NoError(t, nextRun.Clear(t.Context(), target))
 	assert.Empty(t, testQueues())
 }

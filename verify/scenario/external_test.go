@@ -131,3 +131,9 @@ func TestPasswordsAreNotQuoted(t *testing.T) {
 	require.Error(t, err)
 	assert.NotContains(t, err.Error()+injection.String(), "secret")
 }
+
+// A run without faults takes no lock, so a fault test can sweep its own queues at the same time.
+func TestRunWithoutFaultsSharesNoQueueWithAFaultTest(t *testing.T) {
+	assert.NotContains(t, externalQueue(CommandFault("", "", io.Discard).Name), QueuePrefix)
+	assert.Contains(t, externalQueue(CommandFault("true", "true", io.Discard).Name), QueuePrefix)
+}

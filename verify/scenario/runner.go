@@ -70,7 +70,7 @@ func (l Limits) scaledTo(speed history.Speed) Limits {
 	l.Flow = checker.ScaleLimit(l.Flow, speed)
 	l.Inject = checker.ScaleLimit(l.Inject, speed)
 	l.Heal = checker.ScaleLimit(l.Heal, speed)
-	l.Check = checker.ScaleLimit(l.Check, speed)
+	l.Check = checker.ScaleLimit(l.Check, speed) + speed.DetectionDelay
 	l.Clear = checker.ScaleLimit(l.Clear, speed)
 	return l
 }
@@ -145,11 +145,12 @@ func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.H
 	}
 	result := report.Scenario{Name: s.Name, Description: s.Description, Started: time.Now()}
 	for _, step := range s.Steps {
-		if env, ok := r.Env.(StackEnv); ok && !env.Supports(step.Fault) {
-			result.Skipped = "needs a workload with a quorum queue"
-			return result, history.History{}
+		var availabilityErr error
+		if env, ok := r.Env.(StackEnv); ok {
+			availabilityErr = env.Available(step.Fault)
+		} else {
+			availabilityErr = step.Fault.Available(r.Cluster)
 		}
-		availabilityErr := step.Fault.Available(r.Cluster)
 		// If it is unknown whether the fault can be injected into this cluster, try it anyway.
 		if availabilityErr != nil && !errors.Is(availabilityErr, fault.ErrAvailabilityUnknown) {
 			result.Skipped = availabilityErr.Error()

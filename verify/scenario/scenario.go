@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"warren/internal/suggest"
-	"warren/operate/cluster"
 	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
@@ -74,34 +73,15 @@ func Select(faults []fault.Fault, names []string) ([]fault.Fault, error) {
 	var selected []fault.Fault
 	var problems []error
 	for _, name := range names {
-		found := false
-		for _, f := range faults {
-			if f.Name == name {
-				selected = append(selected, f)
-				found = true
-			}
-		}
-		if !found {
+		i := slices.IndexFunc(faults, func(f fault.Fault) bool { return f.Name == name })
+		if i < 0 {
 			problems = append(problems, fmt.Errorf("unknown fault %q%s (--list shows all faults)",
 				name, suggest.DidYouMean(name, fault.Names(faults))))
+			continue
 		}
+		selected = append(selected, faults[i])
 	}
 	return selected, errors.Join(problems...)
-}
-
-// AvailableFaults returns those of the given faults that are available on a cluster. The error explains why
-// each of the others is not.
-func AvailableFaults(c *cluster.Cluster, faults []fault.Fault) ([]fault.Fault, error) {
-	var possible []fault.Fault
-	var reasons []error
-	for _, f := range faults {
-		if err := f.Available(c); err != nil {
-			reasons = append(reasons, fmt.Errorf("%s: %w", f.Name, err))
-		} else {
-			possible = append(possible, f)
-		}
-	}
-	return possible, errors.Join(reasons...)
 }
 
 // These are the ranges from which Random draws hold times and pauses, before it scales them to the

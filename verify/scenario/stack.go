@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -48,9 +49,13 @@ func (r StackEnv) WithWorkload(w traffic.Workload) StackEnv {
 	return r
 }
 
-// Supports reports whether a fault can be injected with the environment's type of queue.
-func (r StackEnv) Supports(f fault.Fault) bool {
-	return !f.QuorumOnly || r.Queue.Type == topology.QuorumQueue
+// Available returns nil if a fault can be injected into the cluster with the environment's type of queue, and
+// the reason why not otherwise.
+func (r StackEnv) Available(f fault.Fault) error {
+	if f.QuorumOnly && r.Queue.Type != topology.QuorumQueue {
+		return errors.New("needs a workload with a quorum queue")
+	}
+	return f.Available(r.Cluster)
 }
 
 // lightRate is a number of messages per second that is just enough to reveal gaps of a tenth of a second.

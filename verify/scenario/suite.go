@@ -222,11 +222,13 @@ func (s Scenario) dependsOnSpeed() bool {
 }
 
 // measuredSpeed returns the machine's speed from the history of the calibration scenario. That scenario's
-// only fault is a restart, which counts as injected once the node is back. The result is zero if the node
+// only fault is a restart, which counts as injected once the node is back. Nothing is measured if the node
 // did not come back.
 func measuredSpeed(h history.History) history.Speed {
-	if len(h.Faults) == 0 || h.Faults[0].Injected == 0 {
-		return history.Speed{}
+	speed := h.Speed
+	if len(h.Faults) > 0 && h.Faults[0].Injected != 0 {
+		speed.Restart = h.Faults[0].Injected - h.Faults[0].Started
+		speed.Gap = checker.TypicalGap(h)
 	}
-	return history.Speed{Restart: h.Faults[0].Injected - h.Faults[0].Started, Gap: checker.TypicalGap(h)}
+	return speed
 }

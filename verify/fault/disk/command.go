@@ -52,9 +52,6 @@ const (
 	Fail = "fail"
 	// Full limits the available space to Free bytes.
 	Full = "full"
-	// Strict makes directory entries durable only when their own directory is synced, which is all that POSIX
-	// guarantees (see [PosixOnly]). It applies until DiscardUnsynced or Clear.
-	Strict = "strict"
 	// Clear cancels Slow, Hang, Fail and Full, and restores flipped bits that have not been overwritten. It
 	// also restores the power, without losing any data.
 	Clear = "clear"

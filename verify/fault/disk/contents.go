@@ -251,7 +251,7 @@ func (h *Handle) Sync(cancel <-chan struct{}) error {
 func (d *Disk) commitFile(n *Inode) error {
 	delete(d.dirtyFiles, n)
 	*n.undo = undoLog{}
-	return d.commitEntries(n)
+	return d.commitEntries()
 }
 
 // revert restores the contents that a file had when it was last synced.

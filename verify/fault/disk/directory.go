@@ -223,10 +223,6 @@ func (d *Disk) Rename(dir *Inode, entry string, newDir *Inode, newEntry string, 
 	}
 	d.dropEntry(dir, entry)
 	d.addEntry(newDir, newEntry, n)
-	// After a rename between two directories, a sync of either must make the entries of both durable.
-	if dir != newDir {
-		dir.dir.tied[newDir], newDir.dir.tied[dir] = true, true
-	}
 	return nil
 }
 
@@ -238,5 +234,5 @@ func (d *Disk) SyncDir(dir *Inode, cancel <-chan struct{}) error {
 	if err := d.impede(opSync, dir, cancel); err != nil {
 		return err
 	}
-	return d.commitEntries(dir)
+	return d.commitEntries()
 }

@@ -11,13 +11,10 @@
 //
 //   - The contents of a file become durable with fsync or fdatasync, or with a write if the file was opened
 //     with O_SYNC or O_DSYNC.
-//   - On a [Journaled] disk, any sync makes all earlier changes to directory entries durable, as the
+//   - Any sync makes all earlier changes to directory entries durable, as the
 //     journals of ext4 and XFS do. A rename that was not followed by a sync is undone, which restores both
 //     names.
-//   - On a [PosixOnly] disk, the entries of a directory become durable only when that directory is synced,
-//     which is all that POSIX guarantees. A new file that was synced is lost if its directory was not. A
-//     rename between two directories becomes durable in both as soon as either is synced.
-//   - In both modes, a rename does not make the file's contents durable. Real ext4 often does.
+//   - A rename does not make the file's contents durable. Real ext4 often does.
 //   - Modes, owners and timestamps are durable immediately.
 //   - Nothing becomes durable because time passes or a file is closed.
 //   - A failed sync makes nothing durable, but a later successful sync does. Real Linux may lose the data.
@@ -37,18 +34,8 @@ import (
 	"syscall"
 )
 
-// Durability determines which syncs make directory entries durable.
-type Durability int
-
-// The package documentation describes these modes.
-const (
-	Journaled Durability = iota
-	PosixOnly
-)
-
 // Disk is a simulated disk into which faults can be injected. It is safe for concurrent use.
 type Disk struct {
-	durability Durability
 	backingDir string
 
 	mu     sync.Mutex
@@ -95,17 +82,14 @@ type dirEntry struct {
 type directory struct {
 	// entries contains the current entries of the directory, and durable its entries as of the last sync.
 	entries, durable map[string]*Inode
-	// tied contains the directories that share an unsynced rename with this directory. Syncing either
-	// directory makes the entries of both durable.
-	tied map[*Inode]bool
 }
 
 // New returns a disk that contains the files of the backing directory, all of them durable. Nothing else
 // may change that directory while the disk is in use.
-func New(backing string, durability Durability) (*Disk, error) {
+func New(backing string) (*Disk, error) {
 	d := &Disk{
-		durability: durability, backingDir: backing,
-		dirtyDirs: map[*Inode]bool{}, dirtyFiles: map[*Inode]bool{},
+		backingDir: backing,
+		dirtyDirs:  map[*Inode]bool{}, dirtyFiles: map[*Inode]bool{},
 		impaired: impairment{changed: make(chan struct{}), powerOn: true},
 	}
 	if err := os.RemoveAll(filepath.Join(backing, DeletedFilesDir)); err != nil {
@@ -169,7 +153,7 @@ func (d *Disk) newInode(kind uint32) *Inode {
 	n := &Inode{ID: d.lastID, Kind: kind, names: map[dirEntry]bool{}}
 	switch kind {
 	case syscall.S_IFDIR:
-		n.dir = &directory{entries: map[string]*Inode{}, durable: map[string]*Inode{}, tied: map[*Inode]bool{}}
+		n.dir = &directory{entries: map[string]*Inode{}, durable: map[string]*Inode{}}
 	case syscall.S_IFREG:
 		n.undo = &undoLog{}
 	}
@@ -289,9 +273,6 @@ func (d *Disk) forget(n *Inode) error {
 	if n.dir == nil {
 		return nil
 	}
-	for tied := range n.dir.tied {
-		delete(tied.dir.tied, n)
-	}
 	return d.release(n.dir.durable)
 }
 
@@ -315,45 +296,18 @@ func (d *Disk) commitDir(dir *Inode) error {
 		n.durableRefs++
 	}
 	delete(d.dirtyDirs, dir)
-	for tied := range dir.dir.tied {
-		delete(tied.dir.tied, dir)
-	}
-	clear(dir.dir.tied)
 	return d.release(before)
 }
 
-// commitEntries makes directory entries durable after a sync of n. On a Journaled disk, these are the
-// entries of all directories. On a PosixOnly disk, or while the strict fault makes the disk behave like
-// one, they are only the entries of n and of the directories that are tied to it, and none if n is not a
-// directory.
-func (d *Disk) commitEntries(n *Inode) error {
-	var dirs []*Inode
-	switch {
-	case d.durability == Journaled && !d.impaired.strict:
-		dirs = slices.Collect(maps.Keys(d.dirtyDirs))
-	case n.dir != nil:
-		dirs = tiedTo(n, map[*Inode]bool{})
-	}
+// commitEntries makes the entries of all directories durable, as every sync does.
+func (d *Disk) commitEntries() error {
 	var failures []error
-	for _, dir := range dirs {
+	for _, dir := range slices.Collect(maps.Keys(d.dirtyDirs)) {
 		if !dir.deleted {
 			failures = append(failures, d.commitDir(dir))
 		}
 	}
 	return errors.Join(failures...)
-}
-
-// tiedTo returns a directory and all directories that are tied to it by renames, directly or indirectly.
-func tiedTo(dir *Inode, seen map[*Inode]bool) []*Inode {
-	if seen[dir] {
-		return nil
-	}
-	seen[dir] = true
-	list := []*Inode{dir}
-	for tied := range dir.dir.tied {
-		list = append(list, tiedTo(tied, seen)...)
-	}
-	return list
 }
 
 // Errno converts an error from this package or from package os to an error number.

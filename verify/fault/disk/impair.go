@@ -33,9 +33,6 @@ type impairment struct {
 	// tear selects the files whose next write is torn, which means that the power is cut halfway through it.
 	// It is nil if no write is to be torn.
 	tear *regexp.Regexp
-	// strict makes the disk behave like a [PosixOnly] disk, whichever [Durability] it was created with: a
-	// directory entry only becomes durable when its own directory is synced.
-	strict bool
 	// free is the remaining space in bytes. It is nil if there is no limit.
 	free *int64
 	// changed is closed when the impairment changes, so that blocked operations check it again.
@@ -217,8 +214,6 @@ func (d *Disk) execute(cmd Command) error {
 		d.impaired.rules = append(d.impaired.rules, rule{op: cmd.Op, files: files, fail: true})
 	case Full:
 		d.impaired.free = &cmd.Free
-	case Strict:
-		d.impaired.strict = true
 	case Clear:
 		d.clearImpairments()
 		d.wake()

@@ -79,8 +79,6 @@ func (d *Disk) revertDirs(loss *Loss) error {
 				return err
 			}
 		}
-		// No unsynced rename links this directory to another one any more.
-		clear(dir.dir.tied)
 	}
 	clear(d.dirtyDirs)
 	return nil

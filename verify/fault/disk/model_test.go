@@ -18,8 +18,7 @@ import (
 // model is a simple in-memory specification of a disk. It stores the current and the durable state of each
 // file and directory.
 type model struct {
-	durability Durability
-	root       *modelInode
+	root *modelInode
 }
 
 // modelInode is a file or a directory in the model.
@@ -29,31 +28,18 @@ type modelInode struct {
 	// current and synced are the contents of a file now and as of its last sync.
 	current, synced []byte
 
-	// entries and durable are the entries of a directory now and as of its last sync. tied contains the other
-	// directories to or from which an entry was moved by a rename that is not durable yet. Syncing one of the
-	// directories makes the entries of both durable.
+	// entries and durable are the entries of a directory now and as of its last sync.
 	entries, durableEntries map[string]*modelInode
-	tied                    map[*modelInode]bool
 }
 
 func newDirectory() *modelInode {
-	return &modelInode{isDir: true, entries: map[string]*modelInode{}, durableEntries: map[string]*modelInode{},
-		tied: map[*modelInode]bool{}}
+	return &modelInode{isDir: true, entries: map[string]*modelInode{}, durableEntries: map[string]*modelInode{}}
 }
 
-// commitEntries makes directory entries durable after a sync of the given file or directory. On a Journaled
-// disk, any sync does so for all directories. On a PosixOnly disk, only the sync of a directory does, for
-// that directory and those tied to it.
-func (m *model) commitEntries(syncedInode *modelInode) {
-	switch {
-	case m.durability == Journaled:
-		// The walk starts at the root, so it skips directories that have been removed.
-		m.walk(m.root, func(dir *modelInode) { dir.commit() })
-	case syncedInode.isDir:
-		for dir := range tiedDirectories(syncedInode) {
-			dir.commit()
-		}
-	}
+// commitEntries makes the entries of all directories durable, as every sync does.
+func (m *model) commitEntries() {
+	// The walk starts at the root, so it skips directories that have been removed.
+	m.walk(m.root, func(dir *modelInode) { dir.durableEntries = maps.Clone(dir.entries) })
 }
 
 // walk calls do for dir and for every directory below it.
@@ -64,32 +50,6 @@ func (m *model) walk(dir *modelInode, do func(*modelInode)) {
 			m.walk(t, do)
 		}
 	}
-}
-
-// commit makes the current entries of a directory durable.
-func (t *modelInode) commit() {
-	t.durableEntries = maps.Clone(t.entries)
-	for other := range t.tied {
-		delete(other.tied, t)
-	}
-	t.tied = map[*modelInode]bool{}
-}
-
-// tiedDirectories returns a directory and all directories that are tied to it by unsynced renames, directly
-// or indirectly.
-func tiedDirectories(from *modelInode) map[*modelInode]bool {
-	seen := map[*modelInode]bool{}
-	var visit func(*modelInode)
-	visit = func(t *modelInode) {
-		if !seen[t] {
-			seen[t] = true
-			for other := range t.tied {
-				visit(other)
-			}
-		}
-	}
-	visit(from)
-	return seen
 }
 
 // losePower reverts the model to its durable state.
@@ -105,7 +65,7 @@ func (m *model) losePower() {
 			t.current = slices.Clone(t.synced)
 			return
 		}
-		t.entries, t.tied = maps.Clone(t.durableEntries), map[*modelInode]bool{}
+		t.entries = maps.Clone(t.durableEntries)
 		for _, child := range t.entries {
 			revert(child)
 		}
@@ -255,13 +215,13 @@ func (r *stateMachine) syncFile(t *rapid.T) {
 	require.NoError(t, h.Sync(nil))
 	require.NoError(t, h.Close())
 	file.synced = slices.Clone(file.current)
-	r.model.commitEntries(file)
+	r.model.commitEntries()
 }
 
 func (r *stateMachine) syncDir(t *rapid.T) {
 	dir := r.choose(t, true, "directory")
 	require.NoError(t, r.disk.SyncDir(r.inodes[dir], nil))
-	r.model.commitEntries(dir)
+	r.model.commitEntries()
 }
 
 func (r *stateMachine) unlink(t *rapid.T) {
@@ -290,19 +250,7 @@ func (r *stateMachine) rmdir(t *rapid.T) {
 		require.ErrorIs(t, err, syscall.ENOTEMPTY)
 	default:
 		require.NoError(t, err)
-		r.untieIfDeleted(existing)
 		delete(dir.entries, entry)
-	}
-}
-
-// untieIfDeleted mirrors the disk's deletion of a directory in the model, by removing the directory's ties
-// to other directories. It does nothing while the disk still keeps the directory in order to undo its
-// deletion.
-func (r *stateMachine) untieIfDeleted(dir *modelInode) {
-	if r.inodes[dir].deleted {
-		for other := range dir.tied {
-			delete(other.tied, dir)
-		}
 	}
 }
 
@@ -342,27 +290,13 @@ func (r *stateMachine) rename(t *rapid.T) {
 		return
 	}
 	require.NoError(t, err)
-	if overwritten != nil && overwritten.isDir {
-		r.untieIfDeleted(overwritten)
-	}
 	delete(from.entries, entry)
 	to.entries[newEntry] = moved
-	if from != to {
-		from.tied[to], to.tied[from] = true, true
-	}
-}
-
-// enableStrictMode sends the Strict command, which makes the disk behave as PosixOnly until the next power
-// failure.
-func (r *stateMachine) enableStrictMode(t *rapid.T) {
-	require.Empty(t, r.disk.Execute(Command{Do: Strict}).Error)
-	r.model.durability = PosixOnly
 }
 
 func (r *stateMachine) losePower(t *rapid.T) {
 	require.Empty(t, r.disk.Execute(Command{Do: DiscardUnsynced}).Error)
 	r.model.losePower()
-	r.model.durability = r.disk.durability // A power failure ends strict mode.
 }
 
 func currentOwner() Owner { return Owner{uint32(os.Getuid()), uint32(os.Getgid())} }
@@ -370,29 +304,25 @@ func currentOwner() Owner { return Owner{uint32(os.Getuid()), uint32(os.Getgid()
 // This test applies random operations, including power failures, to a disk and its model, and compares
 // them.
 func TestDiskMatchesModel(t *testing.T) {
-	for _, durability := range []Durability{Journaled, PosixOnly} {
-		t.Run(fmt.Sprint(durability), func(t *testing.T) {
-			rapid.Check(t, func(t *rapid.T) {
-				backing, err := os.MkdirTemp("", "warren-disk-")
-				require.NoError(t, err)
-				defer os.RemoveAll(backing)
-				d, err := New(backing, durability)
-				require.NoError(t, err)
-				r := &stateMachine{disk: d, model: &model{durability: durability, root: newDirectory()}}
-				r.inodes = map[*modelInode]*Inode{r.model.root: d.Root()}
-				t.Repeat(map[string]func(*rapid.T){
-					"create": r.create, "mkdir": r.mkdir, "write": r.write, "truncate": r.truncate,
-					"sync a file": r.syncFile, "sync a directory": r.syncDir, "unlink": r.unlink, "rmdir": r.rmdir,
-					"link": r.link, "rename": r.rename, "lose": r.losePower, "be strict": r.enableStrictMode,
-					// rapid runs the action with the empty name after every step, as an invariant.
-					"": func(t *rapid.T) { require.Equal(t, r.model.tree(), readTree(t, backing)) },
-				})
-				r.losePower(t)
-				require.Equal(t, r.model.tree(), readTree(t, backing))
-				remaining, err := os.ReadDir(filepath.Join(backing, DeletedFilesDir))
-				require.NoError(t, err)
-				require.Empty(t, remaining, "no deleted files may be kept after a power failure")
-			})
+	rapid.Check(t, func(t *rapid.T) {
+		backing, err := os.MkdirTemp("", "warren-disk-")
+		require.NoError(t, err)
+		defer os.RemoveAll(backing)
+		d, err := New(backing)
+		require.NoError(t, err)
+		r := &stateMachine{disk: d, model: &model{root: newDirectory()}}
+		r.inodes = map[*modelInode]*Inode{r.model.root: d.Root()}
+		t.Repeat(map[string]func(*rapid.T){
+			"create": r.create, "mkdir": r.mkdir, "write": r.write, "truncate": r.truncate,
+			"sync a file": r.syncFile, "sync a directory": r.syncDir, "unlink": r.unlink, "rmdir": r.rmdir,
+			"link": r.link, "rename": r.rename, "lose": r.losePower,
+			// rapid runs the action with the empty name after every step, as an invariant.
+			"": func(t *rapid.T) { require.Equal(t, r.model.tree(), readTree(t, backing)) },
 		})
-	}
+		r.losePower(t)
+		require.Equal(t, r.model.tree(), readTree(t, backing))
+		remaining, err := os.ReadDir(filepath.Join(backing, DeletedFilesDir))
+		require.NoError(t, err)
+		require.Empty(t, remaining, "no deleted files may be kept after a power failure")
+	})
 }

@@ -2,7 +2,7 @@
 
 // Command faultydisk mounts a simulated disk and injects faults into it:
 //
-//	faultydisk mount [--strict] [--source NAME] BACKING TARGET    serve a disk until stopped or killed
+//	faultydisk mount [--source NAME] BACKING TARGET               serve a disk until stopped or killed
 //	faultydisk tell COMMAND                                       send a JSON command and print the report
 //	faultydisk list                                               list the disks on the Docker host
 //	faultydisk unmount TARGET                                     unmount a disk, even if its process is gone
@@ -44,7 +44,6 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	flags := pflag.NewFlagSet("faultydisk", pflag.ContinueOnError)
-	strict := flags.Bool("strict", false, "make directory entries durable only when their directory is synced")
 	source := flags.String("source", "faultydisk", "name of the disk in the mount table")
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -52,11 +51,7 @@ func run(ctx context.Context, args []string) error {
 	args = flags.Args()
 	switch {
 	case len(args) == 3 && args[0] == "mount":
-		durability := disk.Journaled
-		if *strict {
-			durability = disk.PosixOnly
-		}
-		return serve(ctx, args[1], args[2], *source, durability)
+		return serve(ctx, args[1], args[2], *source)
 	case len(args) == 2 && args[0] == "tell":
 		return sendCommand(ctx, args[1])
 	case len(args) == 1 && args[0] == "list":
@@ -70,12 +65,12 @@ func run(ctx context.Context, args []string) error {
 	case len(args) == 1 && args[0] == "probe":
 		return probe()
 	}
-	return errors.New("usage: faultydisk mount [--strict] [--source NAME] BACKING TARGET | tell COMMAND | " +
+	return errors.New("usage: faultydisk mount [--source NAME] BACKING TARGET | tell COMMAND | " +
 		"list | unmount TARGET | probe")
 }
 
 // serve mounts a disk and serves it until ctx is done or the disk is unmounted.
-func serve(ctx context.Context, backing, target, source string, durability disk.Durability) error {
+func serve(ctx context.Context, backing, target, source string) error {
 	namespace, err := EngineNamespace()
 	if err != nil {
 		return err
@@ -85,7 +80,7 @@ func serve(ctx context.Context, backing, target, source string, durability disk.
 	if err := unix.Mount("", backing, "", unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("making the mount at %s private: %w", backing, err)
 	}
-	d, err := disk.New(backing, durability)
+	d, err := disk.New(backing)
 	if err != nil {
 		return err
 	}
@@ -158,7 +153,7 @@ func probe() error {
 			return err
 		}
 	}
-	d, err := disk.New(backing, disk.Journaled)
+	d, err := disk.New(backing)
 	if err != nil {
 		return err
 	}

@@ -8,11 +8,14 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fs"
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"warren/verify/fault/disk"
@@ -93,11 +96,11 @@ func (m *Mounted) Close() error { return Unmount(m.target, m.namespace) }
 func Unmount(target, namespace string) error {
 	return inNamespace(namespace, func() error {
 		for {
-			mounts, err := os.ReadFile("/proc/thread-self/mountinfo")
+			mounts, err := mountinfo.GetMounts(mountinfo.FSTypeFilter(disk.MountType))
 			if err != nil {
 				return err
 			}
-			if !mountedAt(string(mounts), target) {
+			if !slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool { return m.Mountpoint == target }) {
 				return nil
 			}
 			if err := unix.Unmount(target, unix.MNT_DETACH); err != nil {
@@ -105,6 +108,16 @@ func Unmount(target, namespace string) error {
 			}
 		}
 	})
+}
+
+// List returns the faulty disks that are mounted in a mount namespace. See Mount for the namespace.
+func List(namespace string) (mounts []*mountinfo.Info, err error) {
+	err = inNamespace(namespace, func() error {
+		// GetMounts reads the mount table of the calling thread.
+		mounts, err = mountinfo.GetMounts(mountinfo.FSTypeFilter(disk.MountType))
+		return err
+	})
+	return mounts, err
 }
 
 // inNamespace calls do in a mount namespace. If namespace is empty, it calls do in the current namespace.
@@ -166,4 +179,19 @@ func EngineNamespace() (string, error) {
 	}
 	return "", errors.New("no ancestor process has a different mount namespace: this container does not " +
 		"share the host's PID namespace")
+}
+
+// parentPID returns the ID of a process's parent.
+func parentPID(pid int) (int, error) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return 0, err
+	}
+	for line := range strings.Lines(string(status)) {
+		var ppid int
+		if n, _ := fmt.Sscanf(line, "PPid:\t%d", &ppid); n == 1 {
+			return ppid, nil
+		}
+	}
+	return 0, fmt.Errorf("/proc/%d/status does not contain a parent process ID", pid)
 }

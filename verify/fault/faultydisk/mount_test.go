@@ -26,15 +26,13 @@ type testDisk struct {
 	dir  string
 }
 
-// mountTestDisk mounts a simulated disk for the duration of the test. With disk.Journaled, any sync makes
-// all directory entries durable, as on ext4. With disk.PosixOnly, an entry becomes durable only when its
-// own directory is synced.
-func mountTestDisk(t *testing.T, durability disk.Durability) testDisk {
+// mountTestDisk mounts a simulated disk for the duration of the test.
+func mountTestDisk(t *testing.T) testDisk {
 	t.Helper()
 	needs.Root(t)
 	needs.File(t, "/dev/fuse")
 	dir := t.TempDir()
-	d, err := disk.New(t.TempDir(), durability)
+	d, err := disk.New(t.TempDir())
 	require.NoError(t, err)
 	// Mount the disk in the mount namespace of this process, under the name "warren-test".
 	m, err := Mount(d, dir, "", "warren-test")
@@ -106,7 +104,7 @@ func (m testDisk) simulatePowerFailure() disk.Loss {
 }
 
 func TestOnlySyncedChangesSurvivePowerFailure(t *testing.T) {
-	m := mountTestDisk(t, disk.Journaled)
+	m := mountTestDisk(t)
 	m.write("log", "synced,", true)
 	m.write("log", "not synced", false)
 	m.write("new", "never synced", false)
@@ -125,7 +123,7 @@ func TestOnlySyncedChangesSurvivePowerFailure(t *testing.T) {
 }
 
 func TestOverwrittenBytesAreRestored(t *testing.T) {
-	m := mountTestDisk(t, disk.Journaled)
+	m := mountTestDisk(t)
 	m.write("file", strings.Repeat("a", 10_000), true)
 	file, err := os.OpenFile(m.path("file"), os.O_WRONLY, 0)
 	require.NoError(t, err)
@@ -139,7 +137,7 @@ func TestOverwrittenBytesAreRestored(t *testing.T) {
 }
 
 func TestRenameIsLostWithoutASync(t *testing.T) {
-	m := mountTestDisk(t, disk.Journaled)
+	m := mountTestDisk(t)
 	m.write("current", "old", true)
 	m.write("next", "new", true)
 	require.NoError(t, os.Rename(m.path("next"), m.path("current")))
@@ -149,8 +147,8 @@ func TestRenameIsLostWithoutASync(t *testing.T) {
 	assert.Equal(t, "new", m.read("next"))
 }
 
-func TestAnySyncMakesEntriesDurableOnJournaledDisk(t *testing.T) {
-	m := mountTestDisk(t, disk.Journaled)
+func TestAnySyncMakesEntriesDurable(t *testing.T) {
+	m := mountTestDisk(t)
 	m.write("next", "new", true)
 	require.NoError(t, os.Rename(m.path("next"), m.path("current")))
 	// Syncing an unrelated file also makes the rename durable.
@@ -159,20 +157,8 @@ func TestAnySyncMakesEntriesDurableOnJournaledDisk(t *testing.T) {
 	assert.Equal(t, "new", m.read("current"))
 }
 
-func TestPosixOnlyDiskNeedsDirectorySync(t *testing.T) {
-	m := mountTestDisk(t, disk.PosixOnly)
-	// The file is synced but its directory is not, so the file's directory entry is lost.
-	m.write("file", "synced", true)
-	m.simulatePowerFailure()
-	assert.NoFileExists(t, m.path("file"))
-	m.write("file", "synced", true)
-	m.syncDir(".")
-	m.simulatePowerFailure()
-	assert.Equal(t, "synced", m.read("file"))
-}
-
 func TestDiscardUnsyncedFailsWhileFilesAreOpen(t *testing.T) {
-	m := mountTestDisk(t, disk.Journaled)
+	m := mountTestDisk(t)
 	file, err := os.Create(m.path("file"))
 	require.NoError(t, err)
 	defer file.Close()
@@ -180,7 +166,7 @@ func TestDiscardUnsyncedFailsWhileFilesAreOpen(t *testing.T) {
 }
 
 func TestWriteWithDSyncIsDurable(t *testing.T) {
-	m := mountTestDisk(t, disk.Journaled)
+	m := mountTestDisk(t)
 	file, err := os.OpenFile(m.path("file"), os.O_CREATE|os.O_WRONLY|syscall.O_DSYNC, 0o600)
 	require.NoError(t, err)
 	_, err = file.WriteString("durable")
@@ -191,7 +177,7 @@ func TestWriteWithDSyncIsDurable(t *testing.T) {
 }
 
 func TestInjectedErrorsReachTheCaller(t *testing.T) {
-	m := mountTestDisk(t, disk.Journaled)
+	m := mountTestDisk(t)
 	m.write("log", "text", true)
 	file, err := os.OpenFile(m.path("log"), os.O_RDWR, 0)
 	require.NoError(t, err)
@@ -221,7 +207,7 @@ func TestInjectedErrorsReachTheCaller(t *testing.T) {
 }
 
 func TestFullDiskRejectsWritesUntilCleared(t *testing.T) {
-	m := mountTestDisk(t, disk.Journaled)
+	m := mountTestDisk(t)
 	m.write("log", "text", true)
 	// Leave two bytes of free space, and use them up.
 	m.disk.Execute(disk.Command{Do: disk.Full, Free: 2})
@@ -236,7 +222,7 @@ func TestFullDiskRejectsWritesUntilCleared(t *testing.T) {
 }
 
 func TestFlippedBitIsVisibleToReaders(t *testing.T) {
-	m := mountTestDisk(t, disk.Journaled)
+	m := mountTestDisk(t)
 	m.write("log", "some text that is long enough", true)
 	r := m.disk.Execute(disk.Command{Do: disk.Flip, Files: "log", Seed: 7})
 	require.Empty(t, r.Error)
@@ -252,7 +238,7 @@ func TestFlippedBitIsVisibleToReaders(t *testing.T) {
 }
 
 func TestTornWriteKeepsItsFirstHalf(t *testing.T) {
-	m := mountTestDisk(t, disk.Journaled)
+	m := mountTestDisk(t)
 	m.write("log", "synced,", true)
 	m.write("log", "not synced,", false)
 	m.write("other", "not synced", false)
@@ -281,7 +267,7 @@ func TestTornWriteKeepsItsFirstHalf(t *testing.T) {
 }
 
 func TestSlowAndHangingSyncs(t *testing.T) {
-	m := mountTestDisk(t, disk.Journaled)
+	m := mountTestDisk(t)
 	file, err := os.Create(m.path("log"))
 	require.NoError(t, err)
 	defer file.Close()
@@ -307,7 +293,7 @@ func TestSlowAndHangingSyncs(t *testing.T) {
 
 // This test checks that ordinary file operations work on the disk.
 func TestDiskIsAFileSystem(t *testing.T) {
-	m := mountTestDisk(t, disk.Journaled)
+	m := mountTestDisk(t)
 	require.NoError(t, os.MkdirAll(m.path("a/b"), 0o750))
 	m.write("a/b/file", "text", false)
 	require.NoError(t, os.Link(m.path("a/b/file"), m.path("a/link")))
@@ -351,7 +337,7 @@ func TestDiskIsAFileSystem(t *testing.T) {
 }
 
 func TestCommandsOverTheSocket(t *testing.T) {
-	d, err := disk.New(t.TempDir(), disk.Journaled)
+	d, err := disk.New(t.TempDir())
 	require.NoError(t, err)
 	socket := filepath.Join(t.TempDir(), "socket")
 	listener, err := Listen(t.Context(), d, socket)
@@ -365,15 +351,13 @@ func TestCommandsOverTheSocket(t *testing.T) {
 	assert.Equal(t, `unknown command "explode"`, r.Error)
 }
 
-func TestMountsAreFoundInTheTable(t *testing.T) {
-	// The table has the format of /proc/self/mountinfo, in which \040 is an escaped space.
-	const table = `22 1 254:0 / / rw,relatime - ext4 /dev/vda rw
-91 22 0:44 / /var/lib/docker/volumes/x/_data rw,nosuid,nodev - fuse.faultydisk warren:dev:rabbit1 rw,user_id=0
-92 22 0:45 / /a\040b rw - fuse.faultydisk other rw
-`
-	assert.Equal(t, []MountEntry{
-		{"warren:dev:rabbit1", "/var/lib/docker/volumes/x/_data"}, {"other", "/a b"},
-	}, parseMountInfo(table))
-	assert.True(t, mountedAt(table, "/a b"))
-	assert.False(t, mountedAt(table, "/"))
+func TestMountedDiskIsListed(t *testing.T) {
+	m := mountTestDisk(t)
+	mounts, err := List("/proc/self/ns/mnt")
+	require.NoError(t, err)
+	sources := map[string]string{}
+	for _, mount := range mounts {
+		sources[mount.Mountpoint] = mount.Source
+	}
+	assert.Equal(t, "warren-test", sources[m.path("")])
 }

@@ -6,22 +6,22 @@ import (
 	"warren/verify"
 )
 
-// remoteFlags contains the flags for verifying a remote cluster, which is a cluster that Warren can only
+// externalFlags contains the flags for verifying an external cluster, which is a cluster that Warren can only
 // reach through its AMQP URLs. The flags specify those URLs, and the shell commands that inject and heal a
 // fault.
-type remoteFlags struct {
+type externalFlags struct {
 	urls     []string
 	commands verify.Commands
 	// noFaults only checks the traffic, without injecting a fault.
 	noFaults bool
 }
 
-// isRemote reports whether the flags select a remote cluster.
-func (f *remoteFlags) isRemote() bool {
+// isExternal reports whether the flags select an external cluster.
+func (f *externalFlags) isExternal() bool {
 	return len(f.urls) > 0 || f.commands.Inject != "" || f.noFaults
 }
 
-func (f *remoteFlags) addRemoteFlags(cmd *cobra.Command) {
+func (f *externalFlags) addExternalFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.urls, "url", nil, "verify the cluster at this AMQP `URL` instead of a stack "+
 		"(repeat for each node; use --outputs to keep passwords off the command line)")

@@ -1,8 +1,7 @@
-package main
+package verify
 
 import (
 	"context"
-	"io"
 	"net/http"
 	"strings"
 	"testing"
@@ -30,7 +29,7 @@ func TestInterruptDoesNotCutRepairsShort(t *testing.T) {
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
-	require.ErrorIs(t, healLeftoverFaults(ctx, c, io.Discard), context.Canceled)
+	require.ErrorIs(t, Heal(ctx, c, nil), context.Canceled)
 	for _, node := range c.Nodes() {
 		assert.Contains(t, engine.Requests(), "POST /containers/"+node.Container+"/start")
 	}

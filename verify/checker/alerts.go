@@ -226,14 +226,17 @@ func CheckAlerts(
 // RabbitMQFrequentRepairs is included because it covers the last hour. It fires when several earlier faults
 // have each needed a repair, so it cannot be attributed to the current fault.
 var environmentAlerts = []string{
-	"RabbitMQDiskSpaceFillingUp", "RabbitMQClockSkew", "RabbitMQCertificateExpiringSoon", "RabbitMQCertificateExpired", "AlertmanagerFailedToSendAlerts", "RabbitMQFrequentRepairs",
+	"RabbitMQDiskSpaceFillingUp", "RabbitMQClockSkew", "RabbitMQCertificateExpiringSoon",
+	"RabbitMQCertificateExpired", "AlertmanagerFailedToSendAlerts", "RabbitMQFrequentRepairs",
 }
 
 // restartAlertDelay is how long the restartAlerts wait for a node to restart before they fire.
 const restartAlertDelay = 2 * time.Minute
 
 // restartAlerts fire if a node takes longer than restartAlertDelay to restart.
-var restartAlerts = []string{"RabbitMQNodeDown", "RabbitMQBackendServerDown", "RabbitMQQueueUnderReplicated", "RabbitMQReplicaOffline"}
+var restartAlerts = []string{
+	"RabbitMQNodeDown", "RabbitMQBackendServerDown", "RabbitMQQueueUnderReplicated", "RabbitMQReplicaOffline",
+}
 
 // firstFiringTimes returns the time at which each alert first started firing within a span.
 func firstFiringTimes(fired []FiredAlert, span history.Span) map[string]time.Duration {

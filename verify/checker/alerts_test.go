@@ -49,7 +49,8 @@ func TestCheckAlerts(t *testing.T) {
 	}{
 		"in time": {"broken", []FiredAlert{fires("RabbitMQNoMajority", 35*sec, 100*sec)}, nil},
 		"in time, with an allowed alert": {"broken",
-			[]FiredAlert{fires("RabbitMQNoMajority", 35*sec, 100*sec), fires("RabbitMQNodeDown", 90*sec, 99*sec)}, nil},
+			[]FiredAlert{fires("RabbitMQNoMajority", 35*sec, 100*sec), fires("RabbitMQNodeDown", 90*sec, 99*sec)},
+			nil},
 		"never fired": {"broken", nil, []Kind{MissingAlert}},
 		"too late": {"broken", []FiredAlert{fires("RabbitMQNoMajority", 41*sec, 100*sec)},
 			[]Kind{MissingAlert}},
@@ -58,15 +59,18 @@ func TestCheckAlerts(t *testing.T) {
 		"an unexpected alert": {"broken", []FiredAlert{fires("RabbitMQNoMajority", 35*sec, 99*sec),
 			fires("RabbitMQDiskAlarm", 50*sec, 60*sec)}, []Kind{UnexpectedAlert}},
 		"no alert expected or fired": {"harmless", nil, nil},
-		"an alert during a fault that expects none": {"harmless", []FiredAlert{fires("RabbitMQNodeDown", 50*sec, 60*sec)},
+		"an alert during a fault that expects none": {"harmless",
+			[]FiredAlert{fires("RabbitMQNodeDown", 50*sec, 60*sec)},
 			[]Kind{UnexpectedAlert}},
-		"an alert after a fault that expects none": {"harmless", []FiredAlert{fires("RabbitMQNodeDown", 110*sec, 115*sec)},
+		"an alert after a fault that expects none": {"harmless",
+			[]FiredAlert{fires("RabbitMQNodeDown", 110*sec, 115*sec)},
 			[]Kind{UnexpectedAlert}},
 		"another process fills the disk": {"harmless",
 			[]FiredAlert{fires("RabbitMQDiskSpaceFillingUp", 50*sec, 60*sec)}, nil},
 		"a receiver does not respond": {"harmless",
 			[]FiredAlert{fires("AlertmanagerFailedToSendAlerts", 50*sec, 60*sec)}, nil},
-		"an alert before a fault that expects none": {"harmless", []FiredAlert{fires("RabbitMQNodeDown", 1*sec, 60*sec)},
+		"an alert before a fault that expects none": {"harmless",
+			[]FiredAlert{fires("RabbitMQNodeDown", 1*sec, 60*sec)},
 			nil},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -94,16 +98,19 @@ func TestAnyAlertFailsARunWithoutFaults(t *testing.T) {
 
 func TestAlternativeAlertSatisfiesRequirement(t *testing.T) {
 	expected := map[string]AlertExpectation{
-		"broken": {Must: []RequiredAlert{{Alert: "RabbitMQNodeDown", Alternatives: []string{"RabbitMQBackendServerDown"},
-			Within: 60 * sec}}},
+		"broken": {Must: []RequiredAlert{{Alert: "RabbitMQNodeDown",
+			Alternatives: []string{"RabbitMQBackendServerDown"},
+			Within:       60 * sec}}},
 	}
-	fired := []FiredAlert{fires("RabbitMQBackendServerDown", 40*sec, 99*sec), fires("RabbitMQNodeDown", 90*sec, 99*sec)}
+	fired := []FiredAlert{fires("RabbitMQBackendServerDown", 40*sec, 99*sec),
+		fires("RabbitMQNodeDown", 90*sec, 99*sec)}
 	assert.True(t, expected["broken"].SatisfiedBy(fired[:1]))
 	outcomes, violations := CheckAlerts(historyWithSingleFault("broken"), fired, expected)
 	assert.Empty(t, violations)
 	// The fields are the fault, the alert, the time until it fired, whether it fired, and its deadline.
 	assert.Equal(t, []AlertOutcome{
-		{"broken", "RabbitMQBackendServerDown", 30 * sec, true, 60 * sec}, {"broken", "RabbitMQNodeDown", 80 * sec, true, 0},
+		{"broken", "RabbitMQBackendServerDown", 30 * sec, true, 60 * sec},
+		{"broken", "RabbitMQNodeDown", 80 * sec, true, 0},
 	}, outcomes)
 	_, violations = CheckAlerts(historyWithSingleFault("broken"), nil, expected)
 	assert.Contains(t, violations[0].Text, "RabbitMQNodeDown or RabbitMQBackendServerDown did not fire")
@@ -155,7 +162,8 @@ func TestAlertOutcomesAreTimedFromTheInjection(t *testing.T) {
 		map[string]AlertExpectation{"broken": MustFire("RabbitMQNoMajority", 30*sec, "RabbitMQNodeDown")})
 	// The fields are the fault, the alert, the time until it fired, whether it fired, and its deadline.
 	assert.Equal(t, []AlertOutcome{
-		{"broken", "RabbitMQNoMajority", 25 * sec, true, 30 * sec}, {"broken", "RabbitMQNodeDown", 80 * sec, true, 0},
+		{"broken", "RabbitMQNoMajority", 25 * sec, true, 30 * sec},
+		{"broken", "RabbitMQNodeDown", 80 * sec, true, 0},
 	}, outcomes)
 }
 
@@ -163,12 +171,16 @@ func TestAlertOutcomesAreTimedFromTheInjection(t *testing.T) {
 // passed. This test checks the two methods that decide this.
 func TestAFaultStaysUntilAllItsAlertsFire(t *testing.T) {
 	both := AlertExpectation{
-		Must: []RequiredAlert{{Alert: "RabbitMQNoMajority", Within: 30 * sec}, {Alert: "RabbitMQNodeDown", Within: 60 * sec}},
-		May:  []string{"RabbitMQNoBackendServers"},
+		Must: []RequiredAlert{
+			{Alert: "RabbitMQNoMajority", Within: 30 * sec}, {Alert: "RabbitMQNodeDown", Within: 60 * sec},
+		},
+		May: []string{"RabbitMQNoBackendServers"},
 	}
 	assert.Equal(t, 60*sec, both.LongestDeadline())
-	assert.False(t, both.SatisfiedBy([]FiredAlert{fires("RabbitMQNoMajority", 0, sec), fires("RabbitMQNoBackendServers", 0, sec)}))
-	assert.True(t, both.SatisfiedBy([]FiredAlert{fires("RabbitMQNodeDown", 0, sec), fires("RabbitMQNoMajority", 0, sec)}))
+	assert.False(t, both.SatisfiedBy([]FiredAlert{fires("RabbitMQNoMajority", 0, sec),
+		fires("RabbitMQNoBackendServers", 0, sec)}))
+	assert.True(t,
+		both.SatisfiedBy([]FiredAlert{fires("RabbitMQNodeDown", 0, sec), fires("RabbitMQNoMajority", 0, sec)}))
 	assert.True(t, AlertExpectation{}.SatisfiedBy(nil))
 }
 

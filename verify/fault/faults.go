@@ -69,25 +69,30 @@ var (
 	nodeDown = checker.MustFire("RabbitMQNodeDown", checker.AfterRestart)
 	// RabbitMQBackendServerDown and RabbitMQReplicaOffline fire if a partition lasts for more than two
 	// minutes. It can last that long with --duration, and on a slow machine.
-	partitioned = checker.MustFire("RabbitMQNetworkPartition", checker.Soon, "RabbitMQBackendServerDown", "RabbitMQReplicaOffline")
+	partitioned = checker.MustFire("RabbitMQNetworkPartition", checker.Soon, "RabbitMQBackendServerDown",
+		"RabbitMQReplicaOffline")
 	// A link that flaps or loses packets may be detected as a partition.
 	mayLookPartitioned = checker.MayFire("RabbitMQNetworkPartition")
 	// A node that gets too little CPU time may appear dead to its peers.
 	mayLookDead = checker.MayFire("RabbitMQNodeDown", "RabbitMQNetworkPartition", "RabbitMQBackendServerDown")
 
-	noMajority = checker.MustFire("RabbitMQNoMajority", checker.Soon, "RabbitMQNodeDown", "RabbitMQQueueDown", "RabbitMQVirtualAddressDown").
-			And("RabbitMQNoBackendServers", checker.Soon)
+	noMajority = checker.MustFire("RabbitMQNoMajority", checker.Soon, "RabbitMQNodeDown", "RabbitMQQueueDown",
+		"RabbitMQVirtualAddressDown").
+		And("RabbitMQNoBackendServers", checker.Soon)
 	allNodesDown = noMajority.Allowing("RabbitMQQueueWithoutLeader")
 	majorityDown = noMajority.Allowing("RabbitMQNoPublisherConfirms", "RabbitMQBackendServerDown").
 			And("RabbitMQQueueWithoutLeader", checker.AfterTwoPolls)
-	majorityPaused = noMajority.Allowing("RabbitMQNoPublisherConfirms", "RabbitMQBackendServerDown", "RabbitMQQueueWithoutLeader")
+	majorityPaused = noMajority.Allowing("RabbitMQNoPublisherConfirms", "RabbitMQBackendServerDown",
+		"RabbitMQQueueWithoutLeader")
 
 	// A node whose disk fails either exits, or stays up without its queues until it is restarted.
 	// docs/storage.md lists the outcome of each fault.
 	badDisk = checker.AlertExpectation{
 		Must: []checker.RequiredAlert{
-			{Alert: "RabbitMQNodeDown", Alternatives: []string{"RabbitMQBackendServerDown"}, Within: checker.AfterRestart},
-			{Alert: "RabbitMQReplicaOffline", Alternatives: []string{"RabbitMQNodeDown"}, Within: checker.AfterRestartPolled},
+			{Alert: "RabbitMQNodeDown", Alternatives: []string{"RabbitMQBackendServerDown"},
+				Within: checker.AfterRestart},
+			{Alert: "RabbitMQReplicaOffline", Alternatives: []string{"RabbitMQNodeDown"},
+				Within: checker.AfterRestartPolled},
 		},
 		May: []string{"RabbitMQVHostStopped", "RabbitMQRepairBudgetExhausted"},
 	}
@@ -97,12 +102,13 @@ var (
 	badDiskUnnoticed = badDisk.Lenient()
 	// The other hosts see the nodes of the affected host as down. If the affected host is isolated but still
 	// up, and runs a Prometheus server, that server in turn sees the other hosts as down.
-	hostDown = nodeDown.Allowing("RabbitMQNodeDown", "RabbitMQNetworkPartition", "RabbitMQNoMajority", "RabbitMQLoadBalancerDown", "RabbitMQNoBackendServers",
-		"RabbitMQVirtualAddressDown", "RabbitMQBackendServerDown", "RabbitMQNoPublisherConfirms", "RabbitMQQueueWithoutLeader", "PrometheusDown",
+	hostDown = nodeDown.Allowing("RabbitMQNodeDown", "RabbitMQNetworkPartition", "RabbitMQNoMajority",
+		"RabbitMQLoadBalancerDown", "RabbitMQNoBackendServers", "RabbitMQVirtualAddressDown",
+		"RabbitMQBackendServerDown", "RabbitMQNoPublisherConfirms", "RabbitMQQueueWithoutLeader", "PrometheusDown",
 		"AlertmanagerDown")
 	// Which alerts fire depends on how soon the damage is repaired, so none is required.
-	damagedNode = checker.MayFire("RabbitMQNodeDown", "RabbitMQNetworkPartition", "RabbitMQBackendServerDown", "RabbitMQReplicaOffline", "RabbitMQQueueDown",
-		"RabbitMQNoPublisherConfirms")
+	damagedNode = checker.MayFire("RabbitMQNodeDown", "RabbitMQNetworkPartition", "RabbitMQBackendServerDown",
+		"RabbitMQReplicaOffline", "RabbitMQQueueDown", "RabbitMQNoPublisherConfirms")
 	// The node and its replicas are missing until the node has rejoined with an empty data directory.
 	dataLost = checker.MayFire("RabbitMQNodeDown", "RabbitMQQueueUnderReplicated", "RabbitMQReplicaOffline")
 )
@@ -219,8 +225,8 @@ var processFaults = []Fault{
 			"processes of its quorum queues every few seconds.",
 		Hold: 30 * time.Second,
 		// Queues briefly lose leaders and replicas, and some chaos events make one node flood another.
-		Alerts: checker.MayFire("RabbitMQQueueWithoutLeader", "RabbitMQReplicaOffline", "RabbitMQNetworkPartition", "RabbitMQNoPublisherConfirms",
-			"RabbitMQFrequentLeaderElections", "RabbitMQRepairBudgetExhausted"),
+		Alerts: checker.MayFire("RabbitMQQueueWithoutLeader", "RabbitMQReplicaOffline", "RabbitMQNetworkPartition",
+			"RabbitMQNoPublisherConfirms", "RabbitMQFrequentLeaderElections", "RabbitMQRepairBudgetExhausted"),
 		StaysHealthy: true,
 		Requires:     needsRaftChaos,
 	}.withChange(allNodes, raftChaos),
@@ -412,7 +418,8 @@ var overloadFaults = []Fault{
 		Expect:      ExpectWithin(15*time.Second, 20*time.Second).WhileUnresponsive(),
 		// This fault pauses two of five nodes. An application's queue with three replicas may have two of them on
 		// those nodes, and then has no leader.
-		Alerts:    nodeDown.Allowing("RabbitMQNetworkPartition", "RabbitMQBackendServerDown", "RabbitMQQueueWithoutLeader"),
+		Alerts: nodeDown.Allowing("RabbitMQNetworkPartition", "RabbitMQBackendServerDown",
+			"RabbitMQQueueWithoutLeader"),
 		NoRepairs: true,
 		Requires:  needsNodes(5),
 		Inject:    on(minority, pause),
@@ -470,10 +477,11 @@ var overloadFaults = []Fault{
 		Inject:       on(leader, throttle),
 	},
 	{
-		Name:         "all-nodes-cpu-throttled",
-		Description:  "The container of each node is limited to a tenth of one CPU.",
-		Hold:         20 * time.Second,
-		Alerts:       mayLookDead.Allowing("RabbitMQNoBackendServers", "RabbitMQNoMajority", "RabbitMQNoPublisherConfirms", "RabbitMQVirtualAddressDown"),
+		Name:        "all-nodes-cpu-throttled",
+		Description: "The container of each node is limited to a tenth of one CPU.",
+		Hold:        20 * time.Second,
+		Alerts: mayLookDead.Allowing("RabbitMQNoBackendServers", "RabbitMQNoMajority",
+			"RabbitMQNoPublisherConfirms", "RabbitMQVirtualAddressDown"),
 		StaysHealthy: true,
 		NoRepairs:    true,
 		Inject:       on(allNodes, throttle),
@@ -754,7 +762,8 @@ var storageFaults = []Fault{
 		Description: "The leader's disk fills up, and space is freed later.",
 		Hold:        15 * time.Second,
 		// A node checks its free disk space every ten seconds.
-		Alerts: checker.MustFire("RabbitMQDiskAlarm", checker.Soon, "RabbitMQNoPublisherConfirms").Allowing(badDiskUnnoticed.May...),
+		Alerts: checker.MustFire("RabbitMQDiskAlarm", checker.Soon, "RabbitMQNoPublisherConfirms").
+			Allowing(badDiskUnnoticed.May...),
 		Inject: on(leader, damageDisks("filled the disk of %s",
 			impairDisk(disk.Command{Do: disk.Full}))),
 	},

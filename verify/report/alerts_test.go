@@ -17,8 +17,8 @@ func TestReportsShowHowSoonAnAlertFired(t *testing.T) {
 	require.NoError(t, Print(&withoutAlerts, run))
 	assert.NotContains(t, withoutAlerts.String(), "ALERT")
 
-	// RabbitMQNoMajority is a required alert, because it has a deadline (Within). RabbitMQNodeDown fired without being
-	// required.
+	// RabbitMQNoMajority is a required alert, because it has a deadline (Within). RabbitMQNodeDown fired without
+	// being required.
 	run.Scenarios[0].Alerts = []checker.AlertOutcome{
 		{Fault: "f", Alert: "RabbitMQNoMajority", After: 22 * time.Second, Fired: true, Within: time.Minute},
 		{Fault: "f", Alert: "RabbitMQNodeDown", After: 40 * time.Second, Fired: true},

@@ -20,7 +20,7 @@ import (
 	"warren/verify/traffic"
 )
 
-// These are the metrics of the repairs comparison, in addition to lostMessages.
+// These are the metrics of the auto-repair/outage benchmark, in addition to lostMessages.
 var (
 	backWithRepairs    = Metric{Name: "repairs on", Unit: Seconds}
 	backWithoutRepairs = Metric{Name: "repairs off", Unit: Seconds}
@@ -32,7 +32,7 @@ var (
 )
 
 const (
-	// repairRate is the number of messages per second that each producer publishes in the repairs comparison.
+	// repairRate is the number of messages per second that each producer publishes during a fault.
 	repairRate = 5
 	// During newClientsFault, newClients clients connect through the load balancer after newClientsDelay, which
 	// gives the agent and the load balancer time to notice the fault.
@@ -41,29 +41,29 @@ const (
 	newClientsDelay = 5 * time.Second
 )
 
-// autoRepairs compares a cluster that repairs itself with one that does not. Each fault is a side.
-func autoRepairs() Comparison {
-	c := Comparison{
-		Name: "repairs",
+// autoRepairs compares a cluster that repairs itself with one that does not. Each fault is a variant.
+func autoRepairs() Benchmark {
+	benchmark := Benchmark{
+		Name: "auto-repair/outage",
 		Description: fmt.Sprintf("Time until plain amqp091-go clients can connect, publish and consume on every "+
 			"node again, with warren:autoRepair on and off. The limit includes the boot, and the messages are "+
 			"those of both clusters. %s after the virtual host has crashed, %d new clients connect through the "+
 			"load balancer.", report.Duration(newClientsDelay), newClients),
 		Metrics: []Metric{backWithRepairs, backWithoutRepairs, repairLimit, bootDuration, confirmedMessages,
 			lostMessages, connectedWith, connectedWithout},
-		Claims: []Claim{
+		Targets: []Target{
 			{Row: newClientsFault, Metric: connectedWith.Name, AtLeast: newClients},
 			{Row: newClientsFault, Metric: connectedWithout.Name, AtLeast: newClients},
 		},
-		Repetitions: 1, NoRatios: true,
+		Repetitions: 1,
 	}
 	for _, f := range fault.All() {
 		if f.Expect.RepairedWithin > 0 {
 			measure := func(ctx context.Context, b *Bench) error { return measureAutoRepair(ctx, b, f) }
-			c.Sides = append(c.Sides, Side{Name: f.Name, Measure: measure})
+			benchmark.Variants = append(benchmark.Variants, Variant{Name: f.Name, Measure: measure})
 		}
 	}
-	return c
+	return benchmark
 }
 
 // measureAutoRepair injects a fault into the stack under test and into a stack without automatic repairs, at

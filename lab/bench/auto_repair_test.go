@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -20,11 +19,11 @@ func TestOnlyTheClusterWithoutRepairsMayMissTheLimit(t *testing.T) {
 
 	sample, err := summarizeRepair(repaired, broken)
 	require.NoError(t, err)
-	result := Result{Metrics: autoRepairs().Metrics, NoRatios: true}
+	result := Result{Metrics: autoRepairs().Metrics}
 	result.add(sample)
-	var table strings.Builder
-	require.NoError(t, result.print(&table))
-	assert.Regexp(t, `8[.0]* s +not within 30[.0]* s +30[.0]* s +- `, table.String())
+	assert.Equal(t, [][]string{
+		{"repairs on", "8.00 s"}, {"repairs off", "not within 30.0 s"}, {"limit", "30.0 s"}, {"boot", noValue},
+	}, result.Table()[1:5])
 
 	_, err = summarizeRepair(broken, broken)
 	require.EqualError(t, err, "repairs on: Too late.")

@@ -16,8 +16,8 @@ import (
 )
 
 func TestSelectAcceptsNamesAndGroups(t *testing.T) {
-	all := []Comparison{{Name: "throughput/path"}, {Name: "throughput/size"}, {Name: "startup"}}
-	names := func(b []Comparison) (names []string) {
+	all := []Benchmark{{Name: "throughput/path"}, {Name: "throughput/client"}, {Name: "queue-types"}}
+	names := func(b []Benchmark) (names []string) {
 		for _, c := range b {
 			names = append(names, c.Name)
 		}
@@ -27,33 +27,32 @@ func TestSelectAcceptsNamesAndGroups(t *testing.T) {
 	require.NoError(t, err)
 	assert.Len(t, selected, 3)
 
-	selected, err = Select(all, []string{"startup", "throughput"})
+	selected, err = Select(all, []string{"queue-types", "throughput"})
 	require.NoError(t, err)
-	assert.Equal(t, []string{"throughput/path", "throughput/size", "startup"}, names(selected))
+	assert.Equal(t, []string{"throughput/path", "throughput/client", "queue-types"}, names(selected))
 
 	_, err = Select(all, []string{"through", "x"})
-	assert.ErrorContains(t, err, `no comparison "through"`)
-	assert.ErrorContains(t, err, `no comparison "x"`)
+	assert.ErrorContains(t, err, `no benchmark "through"`)
+	assert.ErrorContains(t, err, `no benchmark "x"`)
 }
 
-// A side is one of the variants that a comparison measures, such as Warren's settings or stock settings.
-func TestOnlySidesFiltersByName(t *testing.T) {
-	all := []Comparison{
-		{Name: "outage", Sides: []Side{{Name: "Warren"}, {Name: "stock"}, {Name: "peer"}}},
-		{Name: "startup", Sides: []Side{{Name: "by hand"}}},
+func TestOnlyVariantsFiltersByName(t *testing.T) {
+	all := []Benchmark{
+		{Name: "outage", Variants: []Variant{{Name: "Warren"}, {Name: "stock"}, {Name: "peer"}}},
+		{Name: "queue-types", Variants: []Variant{{Name: "by hand"}}},
 	}
-	selected, err := OnlySides(all, []string{"Warren", "stock"})
+	selected, err := OnlyVariants(all, []string{"Warren", "stock"})
 	require.NoError(t, err)
 	require.Len(t, selected, 1)
-	assert.Equal(t, []string{"Warren", "stock"}, SideNames(selected))
-	assert.Len(t, all[0].Sides, 3, "the input must not be modified")
+	assert.Equal(t, []string{"Warren", "stock"}, VariantNames(selected))
+	assert.Len(t, all[0].Variants, 3, "the input must not be modified")
 
-	selected, err = OnlySides(all, nil)
+	selected, err = OnlyVariants(all, nil)
 	require.NoError(t, err)
 	assert.Len(t, selected, 2)
 
-	_, err = OnlySides(all, []string{"Warren", "stok"})
-	assert.ErrorContains(t, err, `no comparison has a side "stok"; did you mean "stock"?`)
+	_, err = OnlyVariants(all, []string{"Warren", "stok"})
+	assert.ErrorContains(t, err, `no benchmark has a variant "stok"; did you mean "stock"?`)
 }
 
 func TestSummarizeOddAndEvenCounts(t *testing.T) {
@@ -78,10 +77,10 @@ func readSavedRun(t *testing.T, b *Bench) (run Run) {
 	return run
 }
 
-// fakeSide returns a side whose first measurement records values[0], whose second records values[1], and so
-// on. Each measurement also appends the side's name to calls.
-func fakeSide(name string, calls *[]string, values ...float64) Side {
-	return Side{Name: name, Measure: func(_ context.Context, b *Bench) error {
+// fakeVariant returns a variant whose first measurement records values[0], whose second records values[1],
+// and so on. Each measurement also appends the variant's name to calls.
+func fakeVariant(name string, calls *[]string, values ...float64) Variant {
+	return Variant{Name: name, Measure: func(_ context.Context, b *Bench) error {
 		*calls = append(*calls, name)
 		v := values[0]
 		values = values[1:]
@@ -90,131 +89,109 @@ func fakeSide(name string, calls *[]string, values ...float64) Side {
 	}}
 }
 
-func TestSidesAreMeasuredAlternately(t *testing.T) {
+func TestVariantsAreMeasuredAlternately(t *testing.T) {
 	var calls []string
 	b := testBench(t, 2)
-	run, err := b.Run(t.Context(), []Comparison{{Name: "x", Metrics: []Metric{{"rate", PerSecond}},
-		Sides: []Side{fakeSide("a", &calls, 100, 200), fakeSide("b", &calls, 30, 30)},
-		Claims: []Claim{{Row: "a", Metric: "rate", Against: "b", AtLeast: 5},
+	run, err := b.Run(t.Context(), []Benchmark{{Name: "x", Metrics: []Metric{{"rate", PerSecond}},
+		Variants: []Variant{fakeVariant("a", &calls, 100, 200), fakeVariant("b", &calls, 30, 30)},
+		Targets: []Target{{Row: "a", Metric: "rate", Against: "b", AtLeast: 5},
 			{Row: "b", Metric: "rate", AtMost: 29}}}})
 	require.NoError(t, err)
 	assert.Equal(t, []string{"a", "b", "a", "b"}, calls)
-	assert.Len(t, readSavedRun(t, b).Comparisons, 1)
-	c := run.Comparisons[0]
+	assert.Len(t, readSavedRun(t, b).Benchmarks, 1)
+	c := run.Benchmarks[0]
 	assert.Equal(t, 150.0, c.Rows[0].Values["rate"].Median)
 	assert.Equal(t, []float64{30, 30}, c.Rows[1].Values["rate"].Values)
-	// The ratio is the median of b (30) divided by the median of a (150).
-	assert.Equal(t, 0.2, c.Rows[1].Ratio)
-	assert.True(t, c.Claims[0].Holds)
-	assert.False(t, c.Claims[1].Holds)
-	// Broken lists the claims (performance targets) that were not met. They do not make the run count as
-	// failed.
-	assert.Len(t, run.Broken(), 1)
-	assert.False(t, run.Failed())
+	assert.Equal(t, Met, c.Targets[0].Status)
+	assert.EqualError(t, run.Err(), "x: missed target: rate of b: at most 29/s; measured 30/s")
 }
 
-func TestSkippedSideDoesNotAffectOtherSides(t *testing.T) {
+func TestSkippedVariantDoesNotAffectOtherVariants(t *testing.T) {
 	var calls []string
 	attempts := 0
-	skippedSide := Side{Name: "peer", Measure: func(_ context.Context, b *Bench) error {
+	skippedVariant := Variant{Name: "peer", Measure: func(_ context.Context, b *Bench) error {
 		attempts++
 		return skipError("there is no TLS: install it")
 	}}
 	b := testBench(t, 3)
-	run, err := b.Run(t.Context(), []Comparison{{Name: "x", Metrics: []Metric{{"rate", PerSecond}},
-		Sides:  []Side{fakeSide("a", &calls, 1, 2, 3), skippedSide},
-		Claims: []Claim{{Row: "a", Metric: "rate", Against: "peer", AtLeast: 5}}}})
+	run, err := b.Run(t.Context(), []Benchmark{{Name: "x", Metrics: []Metric{{"rate", PerSecond}},
+		Variants: []Variant{fakeVariant("a", &calls, 1, 2, 3), skippedVariant},
+		Targets:  []Target{{Row: "a", Metric: "rate", Against: "peer", AtLeast: 5}}}})
 	require.NoError(t, err)
-	assert.Equal(t, 1, attempts, "a skipped side must not be retried")
+	assert.Equal(t, 1, attempts, "a skipped variant must not be retried")
 	assert.Len(t, calls, 3)
-	c := run.Comparisons[0]
-	assert.Contains(t, c.Rows[1].Missing, "install it")
-	assert.True(t, c.Claims[0].Unknown)
-	assert.Empty(t, run.Broken(), "a target that was not measured must not count as broken")
-	assert.False(t, run.Failed())
+	c := run.Benchmarks[0]
+	assert.Contains(t, c.Rows[1].Skipped, "install it")
+	assert.Equal(t, Unchecked, c.Targets[0].Status)
+	assert.ErrorContains(t, run.Err(), "peer was skipped")
 }
 
 func TestFailedRepetitionIsReported(t *testing.T) {
-	failing := Side{Name: "a", Measure: func(_ context.Context, b *Bench) error {
+	failing := Variant{Name: "a", Measure: func(_ context.Context, b *Bench) error {
 		return errors.New("no quorum")
 	}}
 	b := testBench(t, 2)
 	run, err := b.Run(t.Context(),
-		[]Comparison{{Name: "x", Metrics: []Metric{{"rate", PerSecond}}, Sides: []Side{failing}}})
+		[]Benchmark{{Name: "x", Metrics: []Metric{{"rate", PerSecond}}, Variants: []Variant{failing}}})
 	require.NoError(t, err)
-	assert.Equal(t, []string{"no quorum", "no quorum"}, run.Comparisons[0].Rows[0].Errors)
-	assert.True(t, run.Failed())
+	assert.Equal(t, []string{"no quorum", "no quorum"}, run.Benchmarks[0].Rows[0].Errors)
+	assert.ErrorContains(t, run.Err(), "a failed: no quorum")
 }
 
 func TestInterruptStopsRunAndKeepsResults(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	side := Side{Name: "a", Measure: func(_ context.Context, b *Bench) error {
+	variant := Variant{Name: "a", Measure: func(_ context.Context, b *Bench) error {
 		b.record(Sample{Values: map[string]float64{"rate": 1}})
-		assert.Len(t, readSavedRun(t, b).Comparisons[0].Rows, 1, "a sample must be saved immediately")
+		assert.Len(t, readSavedRun(t, b).Benchmarks[0].Rows, 1, "a sample must be saved immediately")
 		cancel()
 		return nil
 	}}
-	comparison := Comparison{Name: "x", Metrics: []Metric{{"rate", PerSecond}}, Sides: []Side{side}}
+	benchmark := Benchmark{Name: "x", Metrics: []Metric{{"rate", PerSecond}}, Variants: []Variant{variant}}
 	b := testBench(t, 5)
-	run, err := b.Run(ctx, []Comparison{comparison, comparison})
+	run, err := b.Run(ctx, []Benchmark{benchmark, benchmark})
 	assert.ErrorIs(t, err, context.Canceled)
-	assert.Len(t, readSavedRun(t, b).Comparisons, 1)
-	require.Len(t, run.Comparisons, 1)
-	assert.Len(t, run.Comparisons[0].Rows[0].Values["rate"].Values, 1)
+	assert.Len(t, readSavedRun(t, b).Benchmarks, 1)
+	require.Len(t, run.Benchmarks, 1)
+	assert.Len(t, run.Benchmarks[0].Rows[0].Values["rate"].Values, 1)
 }
 
-func TestResultWithOneMissingRow(t *testing.T) {
-	r := Result{Metrics: []Metric{{"rate", PerSecond}}}
-	r.add(Sample{Row: "one", Values: map[string]float64{"rate": 1}})
-	r.add(Sample{Row: "two", Missing: "no TLS"})
-	r.finalize()
-	require.Len(t, r.Rows, 2)
-	assert.Equal(t, 1.0, r.Rows[0].Ratio)
-	assert.Equal(t, "no TLS", r.Rows[1].Missing)
-}
-
-// A claim is a performance target. The median outage is 250 ms in row "a", and 1 s in row "b, fast".
-func TestClaims(t *testing.T) {
+// The median outage is 250 ms in row "a", and 1 s in row "b, fast".
+func TestTargets(t *testing.T) {
 	r := Result{Metrics: []Metric{{"outage", Seconds}, {"alarms", Times}}}
 	for _, v := range []float64{0.2, 0.25, 0.9} {
 		r.add(Sample{Row: "a", Values: map[string]float64{"outage": v, "alarms": 0}})
 		r.add(Sample{Row: "b, fast", Values: map[string]float64{"outage": v * 4, "alarms": 0}})
 	}
 	for _, c := range []struct {
-		claim Claim
-		holds bool
-		text  string
+		target Target
+		status Status
+		text   string
 	}{
-		{Claim{Row: "a", Metric: "outage", AtMost: 0.3}, true, "outage of a: at most 300 ms; measured 250 ms"},
-		{Claim{Row: "a", Metric: "outage", AtMost: 0.24}, false, "outage of a: at most 240 ms; measured 250 ms"},
-		{Claim{Row: "b, fast", Metric: "outage", Against: "a", AtLeast: 2.5}, true,
+		{Target{Row: "a", Metric: "outage", AtMost: 0.3}, Met, "outage of a: at most 300 ms; measured 250 ms"},
+		{Target{Row: "a", Metric: "outage", AtMost: 0.24}, Missed, "outage of a: at most 240 ms; measured 250 ms"},
+		{Target{Row: "b, fast", Metric: "outage", Against: "a", AtLeast: 2.5}, Met,
 			`outage of "b, fast": at least 2.5 × a; measured 1.00 s, limit 625 ms`},
-		{Claim{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 1.5}, false,
+		{Target{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 1.5}, Missed,
 			`outage of "b, fast": at most 1.5 × a; measured 1.00 s, limit 375 ms`},
-		{Claim{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 3, Plus: "a"}, true,
-			`outage of "b, fast": at most 3 × a + a; measured 1.00 s, limit 1.00 s`},
-		{Claim{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 2, Plus: "a"}, false,
-			`outage of "b, fast": at most 2 × a + a; measured 1.00 s, limit 750 ms`},
-		{Claim{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 2, Margin: 0.75}, true,
+		{Target{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 2, Margin: 0.75}, Met,
 			`outage of "b, fast": at most 2 × a or 750 ms more; measured 1.00 s, limit 1.00 s`},
-		{Claim{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 2, Margin: 0.1}, false,
+		{Target{Row: "b, fast", Metric: "outage", Against: "a", AtMost: 2, Margin: 0.1}, Missed,
 			`outage of "b, fast": at most 2 × a or 100 ms more; measured 1.00 s, limit 500 ms`},
-		{Claim{Row: "a", Metric: "alarms", Against: "b, fast", AtMost: 1}, true,
+		{Target{Row: "a", Metric: "alarms", Against: "b, fast", AtMost: 1}, Met,
 			`alarms of a: at most 1 × "b, fast"; measured 0, limit 0`},
 	} {
-		result := c.claim.evaluate(r)
-		assert.Equal(t, c.holds, result.Holds, c.text)
+		result := c.target.evaluate(r)
+		assert.Equal(t, c.status, result.Status, c.text)
 		assert.Equal(t, c.text, result.Text)
-		assert.False(t, result.Unknown)
 	}
-	assert.True(t, Claim{Row: "c", Metric: "outage", AtMost: 1}.evaluate(r).Unknown)
+	assert.Equal(t, Unchecked, Target{Row: "c", Metric: "outage", AtMost: 1}.evaluate(r).Status)
 }
 
 func TestTheTargetForAKilledNodeDependsOnTheLoad(t *testing.T) {
 	for _, c := range []struct {
 		name                           string
 		warrenCPU, stockCPU, warrenGap float64
-		broken                         int
+		missed                         int
 	}{
 		{"idle and fast", 50, 50, 5, 0},
 		{"idle and only slightly faster", 50, 50, 9, 1},
@@ -222,51 +199,81 @@ func TestTheTargetForAKilledNodeDependsOnTheLoad(t *testing.T) {
 		{"busy and slightly faster", 85, 85, 9, 0},
 		{"busy and slower", 85, 85, 12, 1},
 	} {
-		comparison := manyQueues(Options{Queues: []int{2000}})
-		r := Result{Metrics: comparison.Metrics, claims: comparison.Claims}
+		benchmark := manyQueues(Options{Queues: []int{2000}})
+		r := Result{Metrics: benchmark.Metrics, targets: benchmark.Targets}
 		r.add(Sample{Row: "Warren, queues: 2000",
 			Values: map[string]float64{baselineCPU.Name: c.warrenCPU, pauseKilled.Name: c.warrenGap}})
 		r.add(Sample{Row: "stock settings, queues: 2000",
 			Values: map[string]float64{baselineCPU.Name: c.stockCPU, pauseKilled.Name: 10}})
-		r.finalize()
-		assert.Len(t, Run{Comparisons: []Result{r}}.Broken(), c.broken, c.name)
+		r.checkTargets()
+		assert.Len(t, missedTargets(r), c.missed, c.name)
 	}
 }
 
-func TestRatiosCompareRowsOfTheSameSize(t *testing.T) {
-	r := Result{Metrics: []Metric{{Name: "pause"}}}
-	add := func(row string, size int, pause float64) {
-		r.add(Sample{Row: row, Size: size, Values: map[string]float64{"pause": pause}})
-	}
-	// The arguments are the row, its size, and the measured pause.
-	add("a, few", 1, 1)
-	add("a, many", 1000, 10)
-	add("b, few", 1, 2)
-	add("b, many", 1000, 30)
-	r.finalize()
-	var ratios []float64
-	for _, row := range r.Rows {
-		ratios = append(ratios, row.Ratio)
-	}
-	// The rows are now sorted by size. Each ratio is relative to the first row of the same size.
-	assert.Equal(t, []float64{1, 2, 1, 3}, ratios)
+func missedTargets(r Result) []TargetResult {
+	return slices.DeleteFunc(r.Targets, func(t TargetResult) bool { return t.Status != Missed })
 }
 
-func TestComparisonsAreWellFormed(t *testing.T) {
+func TestOnlyAReturningNodeMayPause100MillisecondsLonger(t *testing.T) {
+	for _, c := range []struct {
+		metric        Metric
+		warren, stock float64
+		missed        int
+	}{
+		{pauseRejoining, 0.231, 0.132, 0},
+		{pauseRejoining, 0.233, 0.132, 1},
+		{pauseRejoining, 2.19, 2, 0},
+		{pauseRejoining, 2.21, 2, 1},
+		{pauseRolling, 0.150, 0.132, 1},
+	} {
+		benchmark := manyQueues(Options{Queues: []int{1000}})
+		r := Result{Metrics: benchmark.Metrics, targets: benchmark.Targets}
+		r.add(Sample{Row: "Warren, queues: 1000", Values: map[string]float64{c.metric.Name: c.warren}})
+		r.add(Sample{Row: "stock settings, queues: 1000", Values: map[string]float64{c.metric.Name: c.stock}})
+		r.checkTargets()
+		assert.Len(t, missedTargets(r), c.missed, "%+v", c)
+	}
+}
+
+func TestUncheckedTargetFailsTheRun(t *testing.T) {
+	r := Result{Name: "x", targets: []Target{{Row: "a", Metric: "lost"}}}
+	r.checkTargets()
+	require.ErrorContains(t, Run{Benchmarks: []Result{r}}.Err(), "x: unchecked target: lost of a")
+
+	r.add(Sample{Row: "a", Values: map[string]float64{"lost": 0}})
+	r.checkTargets()
+	assert.NoError(t, Run{Benchmarks: []Result{r}}.Err())
+}
+
+func TestDeploymentsHaveARatioButNoTarget(t *testing.T) {
+	for _, benchmark := range []Benchmark{firstDeployment(), rollingDeployment()} {
+		benchmark.Variants = []Variant{{Name: "slow", Measure: func(_ context.Context, b *Bench) error {
+			b.record(Sample{Values: map[string]float64{"time": 30}})
+			b.record(Sample{Row: benchmark.Baseline, Values: map[string]float64{"time": 10}})
+			return nil
+		}}}
+		run, err := testBench(t, 1).Run(t.Context(), []Benchmark{benchmark})
+		require.NoError(t, err)
+		assert.Empty(t, run.Benchmarks[0].Targets)
+		assert.Equal(t, []string{"slow", "30.0 s", "3.00"}, run.Benchmarks[0].Table()[1][:3])
+	}
+}
+
+func TestBenchmarksAreWellFormed(t *testing.T) {
 	names := map[string]bool{}
-	for _, c := range Comparisons(Options{Queues: []int{1, 1000}, Scale: 1}) {
-		assert.False(t, names[c.Name], "two comparisons are called %s", c.Name)
+	for _, c := range All(Options{Queues: []int{1, 1000}, Scale: 1}) {
+		assert.False(t, names[c.Name], "two benchmarks are called %s", c.Name)
 		names[c.Name] = true
 		assert.NotEmpty(t, c.Description, c.Name)
 		require.NotEmpty(t, c.Metrics, c.Name)
-		sides := map[string]bool{}
-		for _, s := range c.Sides {
-			assert.False(t, sides[s.Name], "%s has two sides called %s", c.Name, s.Name)
-			sides[s.Name] = true
+		variants := map[string]bool{}
+		for _, s := range c.Variants {
+			assert.False(t, variants[s.Name], "%s has two variants called %s", c.Name, s.Name)
+			variants[s.Name] = true
 		}
-		for _, claim := range c.Claims {
-			known := slices.ContainsFunc(c.Metrics, func(m Metric) bool { return m.Name == claim.Metric })
-			assert.True(t, known, "%s has a target for the metric %s, which it does not measure", c.Name, claim.Metric)
+		for _, target := range c.Targets {
+			known := slices.ContainsFunc(c.Metrics, func(m Metric) bool { return m.Name == target.Metric })
+			assert.True(t, known, "%s has a target for the unknown metric %s", c.Name, target.Metric)
 		}
 	}
 }

@@ -51,11 +51,10 @@ func (p placement) order(endpoints []string, leader int) []string {
 	return slices.Concat(endpoints[first:], endpoints[:first])
 }
 
-// name returns a name that distinguishes the queues and paths of clients that run at the same time. In
-// these names, "peer" stands for go-rabbitmq, the library that Warren's is compared with.
+// name returns a name that distinguishes the queues and paths of clients that run at the same time.
 func (c client) name() string {
 	if c.useGoRabbitMQ {
-		return "peer" + string(c.placement)
+		return "go-rabbitmq" + string(c.placement)
 	}
 	return "warren" + string(c.placement)
 }

@@ -14,17 +14,16 @@ import (
 	"warren/verify/traffic"
 )
 
-// The benchmarks compare Warren's client with a "peer", a program that uses the go-rabbitmq library (see
-// peer/main.go). Here a shell script stands in for that program. The script's producer exits after one
-// message and must be restarted. The script's consumer keeps running until Close stops it.
-func TestPeersAreRestartedAndStopped(t *testing.T) {
+// A shell script stands in for the program in ./gorabbitmq. The script's producer exits after one message and
+// must be restarted. The script's consumer keeps running until Close stops it.
+func TestGoRabbitMQClientsAreRestartedAndStopped(t *testing.T) {
 	recorder := history.NewRecorder("test", "p")
 	const script = `#!/bin/sh
 case $1 in
 produce) echo "attempt $3"; echo "confirmed $3"; echo oops >&2; exit 3 ;;
 consume) echo delivered p/1; exec sleep 60 ;;
 esac`
-	program := filepath.Join(t.TempDir(), "peer")
+	program := filepath.Join(t.TempDir(), "gorabbitmq")
 	require.NoError(t, os.WriteFile(program, []byte(script), 0o700))
 	processes := startGoRabbitMQClients(program, "q", []traffic.Path{{Name: "p"}}, recorder)
 	assert.Eventually(t, func() bool {
@@ -49,7 +48,7 @@ esac`
 
 // Unknown events and confirms without an attempt (p/9) are ignored. A message that failed (p/2) or has no
 // result (p/3) has an unknown outcome.
-func TestPeerOutputIsRecorded(t *testing.T) {
+func TestGoRabbitMQClientOutputIsRecorded(t *testing.T) {
 	recorder := history.NewRecorder("test")
 	processes := &goRabbitMQSupervisor{recorder: recorder}
 	processes.record(strings.NewReader("attempt p/1\nnoise\nconfirmed p/1\nattempt p/2\nfailed p/2 connection "+

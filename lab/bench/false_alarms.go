@@ -25,38 +25,38 @@ import (
 const (
 	alarmElections       = "elections"
 	alarmLinksLost       = "links lost between nodes"
-	alarmServersDown     = "servers taken out" // HAProxy marked a node as down
+	alarmServersDown     = "nodes marked down by HAProxy"
 	alarmConnectionsLost = "client connections lost"
-	alarmTotal           = "in all" // the sum of the other four
+	alarmTotal           = "total" // the sum of the other four
 )
 
 // falseAlarms returns the benchmark that counts how often a failure is detected while the machine and the
 // network are merely slow. It compares Warren with a "stock" cluster, which uses the default failure
 // detection of Erlang, RabbitMQ and HAProxy.
-func falseAlarms() Comparison {
+func falseAlarms() Benchmark {
 	var metrics []Metric
 	for _, name := range []string{alarmTotal, alarmElections, alarmLinksLost, alarmServersDown,
 		alarmConnectionsLost} {
 		metrics = append(metrics, Metric{Name: name, Unit: Times})
 	}
-	comparison := Comparison{
+	benchmark := Benchmark{
 		Name: "false-alarms",
 		Description: "Failures detected although nothing has failed. Both clusters are put under the same " +
 			"stress at the same time: full load on all cores, long garbage collections, round trips of 200 ms, and " +
 			"nodes that freeze for 2 s.",
 		Metrics:     metrics,
-		Sides:       []Side{{Name: "Warren and stock", Measure: watchForAlarms}},
+		Variants:    []Variant{{Name: "Warren and stock", Measure: watchForAlarms}},
 		Repetitions: 1,
 	}
 	for _, m := range metrics {
 		// For each metric, Warren must have at most as many false alarms as the stock cluster.
-		comparison.Claims = append(comparison.Claims,
-			Claim{Row: rowWarren, Metric: m.Name, Against: rowStock, AtMost: 1})
+		benchmark.Targets = append(benchmark.Targets,
+			Target{Row: rowWarren, Metric: m.Name, Against: rowStock, AtMost: 1})
 	}
-	comparison.Metrics = append(comparison.Metrics, repairsMade)
-	comparison.Claims = append(comparison.Claims,
-		Claim{Row: rowWarren, Metric: repairsMade.Name}, Claim{Row: rowStock, Metric: repairsMade.Name})
-	return comparison
+	benchmark.Metrics = append(benchmark.Metrics, repairsMade)
+	benchmark.Targets = append(benchmark.Targets,
+		Target{Row: rowWarren, Metric: repairsMade.Name}, Target{Row: rowStock, Metric: repairsMade.Name})
+	return benchmark
 }
 
 // stressor is a condition that slows a cluster down without breaking it.
@@ -66,7 +66,7 @@ type stressor struct {
 	apply func(ctx context.Context, b *Bench, counters []*alarmCounter) error
 }
 
-// stressors are applied one after the other, each for an equal share of Options.AlarmTime.
+// stressors are applied one after the other, each for an equal share of Options.StressDuration.
 var stressors = []stressor{
 	{"full load on all cores", overload},
 	{"long garbage collections", collectGarbage},
@@ -92,7 +92,7 @@ func watchForAlarms(ctx context.Context, b *Bench) error {
 		}
 	}
 	for _, s := range stressors {
-		stressCtx, cancel := context.WithTimeout(ctx, b.AlarmTime/time.Duration(len(stressors)))
+		stressCtx, cancel := context.WithTimeout(ctx, b.StressDuration/time.Duration(len(stressors)))
 		err := s.apply(stressCtx, b, counters)
 		cancel()
 		if err == nil {
@@ -258,21 +258,14 @@ func overload(ctx context.Context, b *Bench, counters []*alarmCounter) error {
 		return err
 	}
 	defer stop()
-	flood := baseLoad
-	flood.Consumers = 1
 	var group errgroup.Group
 	for _, counter := range counters {
 		endpoint := counter.cluster.Outputs().AMQPURL
-		flood := flood
+		flood := baseLoad
 		flood.TLS = counter.cluster.TLS()
-		group.Go(func() error {
-			return flood.Client.Produce(ctx, endpoint, counter.floodQueue.Name, flood,
-				&meter{})
-		})
-		group.Go(func() error {
-			return flood.Client.Consume(ctx, endpoint, counter.floodQueue.Name, flood,
-				&meter{})
-		})
+		queue := counter.floodQueue.Name
+		group.Go(func() error { return flood.Produce(ctx, endpoint, queue, flood, &meter{}) })
+		group.Go(func() error { return consume(ctx, endpoint, queue, flood) })
 	}
 	return group.Wait()
 }
@@ -282,7 +275,7 @@ func overload(ctx context.Context, b *Bench, counters []*alarmCounter) error {
 func burnCPU(ctx context.Context, b *Bench) (stop func(), err error) {
 	docker := b.testedCluster.Docker()
 	const spin = `for i in $(seq "$(nproc)"); do while :; do :; done & done; wait`
-	limit := fmt.Sprintf("%.0f", (b.AlarmTime + time.Minute).Seconds())
+	limit := fmt.Sprintf("%.0f", (b.StressDuration + time.Minute).Seconds())
 	id, err := docker.RunDetached(ctx,
 		&container.Config{Image: topology.NetworkToolsImage, Cmd: []string{"timeout", limit, "bash", "-c", spin},
 			Labels: map[string]string{topology.LabelStack: "bench-burn"}},

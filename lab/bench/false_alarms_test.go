@@ -62,12 +62,14 @@ func TestCPUBurnerStopsOnItsOwn(t *testing.T) {
 		}
 	})
 	var log strings.Builder
-	b := &Bench{Options: Options{AlarmTime: 10 * time.Minute}, Progress: progress.To(&log), testedCluster: c}
+	b := &Bench{
+		Options: Options{StressDuration: 10 * time.Minute}, Progress: progress.To(&log), testedCluster: c,
+	}
 	stop, err := burnCPU(t.Context(), b)
 	require.NoError(t, err)
 	stop()
 	assert.Empty(t, log.String())
-	// The container exits after AlarmTime plus one minute, which is 660 seconds.
+	// The container exits after StressDuration plus one minute, which is 660 seconds.
 	assert.Equal(t, []string{"timeout", "660"}, created.Cmd[:2])
 	assert.True(t, created.HostConfig.AutoRemove)
 }

@@ -20,18 +20,18 @@ import (
 	"warren/verify/traffic"
 )
 
-// load describes a throughput measurement, in which clients publish to one queue over one path as fast as
-// the cluster accepts messages.
+// load describes a throughput measurement, in which a producer publishes to one queue over one path as fast
+// as the cluster accepts messages.
 type load struct {
-	Client loadClient
-	Path   route
-	// QueueType is "quorum" or "classic".
+	// Produce publishes until ctx is done, and reports every confirm to the meter.
+	Produce func(ctx context.Context, endpoint, queue string, l load, m *meter) error
+	Path    route
+	// QueueType is "quorum", "stream" or "classic".
 	QueueType string
 	// Size is the size of the message body in bytes.
 	Size int
 	// Window is the maximum number of unconfirmed messages per producer.
-	Window               int
-	Producers, Consumers int
+	Window int
 	// Affinity makes producers connect to the node that hosts the queue's leader, if their client supports it.
 	Affinity bool
 	// LeaderIndex is the index, among the cluster's nodes, of the node on which the queue's leader is placed.
@@ -55,21 +55,11 @@ const (
 	throughBalancer
 )
 
-// loadClient is a client library under test. Both methods run until ctx is done, and report every confirm
-// or delivery to the meter.
-type loadClient interface {
-	Produce(ctx context.Context, endpoint, queue string, l load, m *meter) error
-	Consume(ctx context.Context, endpoint, queue string, l load, m *meter) error
-}
-
 // loadMetrics lists the metrics that are measured for every load.
 var loadMetrics = []Metric{
 	{Name: "confirmed", Unit: PerSecond}, {Name: "latency p50", Unit: Seconds},
-	{Name: "p95", Unit: Seconds}, {Name: "p99", Unit: Seconds},
+	{Name: "latency p99", Unit: Seconds},
 }
-
-// deliveredRate is an additional metric for loads that have consumers.
-var deliveredRate = Metric{Name: "delivered", Unit: PerSecond}
 
 const (
 	// warmUp is how long a load runs before it is measured, so that connections are open, buffers are full and
@@ -79,7 +69,7 @@ const (
 	shutdownTimeout = 20 * time.Second
 )
 
-// The loads in a comparison take short turns. A broker's throughput varies by 10% from one second to the
+// The loads in a benchmark take short turns. A broker's throughput varies by 10% from one second to the
 // next, which is more than the difference between clients or paths. With short turns, this variation
 // affects all loads equally.
 const (
@@ -92,11 +82,11 @@ const (
 // loadResult contains the measurements of one load.
 type loadResult struct {
 	Values map[string]float64 // keyed by metric name
-	// ReachedLeader reports whether the load balancer connected all clients to the leader's node.
+	// ReachedLeader reports whether the load balancer connected the producer to the leader's node.
 	ReachedLeader bool
 }
 
-// measureLoads runs each load against its own queue and measures it for b.LoadTime. If there are several
+// measureLoads runs each load against its own queue and measures it for b.LoadDuration. If there are several
 // loads, they take turns.
 func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...load) ([]loadResult, error) {
 	queues := make([]traffic.Queue, len(loads))
@@ -120,7 +110,7 @@ func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...l
 		// Pause this load until takeTurns gives it a turn.
 		meters[i].turnLock.Lock()
 	}
-	takeTurns(loadCtx, meters, b.LoadTime)
+	takeTurns(loadCtx, meters, b.LoadDuration)
 	results := make([]loadResult, len(loads))
 	var lookupErr error
 	for i, l := range loads {
@@ -143,27 +133,19 @@ func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...l
 	for i, m := range meters {
 		results[i].Values = m.values()
 		if m.confirmed.Load() == 0 {
-			return nil, fmt.Errorf("nothing was confirmed in %s", b.LoadTime)
-		}
-		if loads[i].Consumers == 0 {
-			delete(results[i].Values, deliveredRate.Name)
+			return nil, fmt.Errorf("nothing was confirmed in %s", b.LoadDuration)
 		}
 	}
 	return results, nil
 }
 
-// start starts the load's clients, which run until ctx is done.
+// start starts the load's producer, which runs until ctx is done.
 func (l load) start(ctx context.Context, group *errgroup.Group, c *cluster.Cluster, queue string, m *meter) {
 	if l.Affinity {
 		l.locate = c.Locate(traffic.VHost, queue)
 	}
 	l.TLS = c.TLS()
-	for range l.Consumers {
-		group.Go(func() error { return l.Client.Consume(ctx, l.endpoint(c), queue, l, m) })
-	}
-	for range l.Producers {
-		group.Go(func() error { return l.Client.Produce(ctx, l.endpoint(c), queue, l, m) })
-	}
+	group.Go(func() error { return l.Produce(ctx, l.endpoint(c), queue, l, m) })
 }
 
 // takeTurns lets each load run in turn, by unlocking its meter's turnLock, until each meter has been
@@ -203,12 +185,12 @@ func (l load) endpoint(c *cluster.Cluster) string {
 // body returns the message body that the load publishes.
 func (l load) body() []byte { return []byte(strings.Repeat("x", l.Size)) }
 
-// meter counts the confirms and deliveries during a load's turns.
+// meter counts the confirms during a load's turns.
 type meter struct {
-	turnLock             sync.RWMutex // locked while it is not the load's turn
-	counting             atomic.Bool  // whether confirms and deliveries are being counted
-	confirmed, delivered atomic.Int64
-	countedTime          time.Duration // how long counting has been true in total
+	turnLock    sync.RWMutex // locked while it is not the load's turn
+	counting    atomic.Bool  // whether confirms are being counted
+	confirmed   atomic.Int64
+	countedTime time.Duration // how long counting has been true in total
 
 	mu        sync.Mutex
 	latencies []time.Duration
@@ -234,22 +216,16 @@ func (m *meter) countConfirm(latency time.Duration) {
 	}
 }
 
-func (m *meter) countDelivery() {
-	if m.counting.Load() {
-		m.delivered.Add(1)
-	}
-}
-
-// values returns the values of loadMetrics and deliveredRate, keyed by metric name.
+// values returns the values of loadMetrics, keyed by metric name.
 func (m *meter) values() map[string]float64 {
 	elapsed := m.countedTime.Seconds()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	latency := checker.Percentiles(m.latencies)
 	return map[string]float64{
-		"confirmed":        float64(m.confirmed.Load()) / elapsed,
-		deliveredRate.Name: float64(m.delivered.Load()) / elapsed,
-		"latency p50":      latency.Median.Seconds(), "p95": latency.P95.Seconds(), "p99": latency.P99.Seconds(),
+		"confirmed":   float64(m.confirmed.Load()) / elapsed,
+		"latency p50": latency.Median.Seconds(),
+		"latency p99": latency.P99.Seconds(),
 	}
 }
 

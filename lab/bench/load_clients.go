@@ -13,11 +13,8 @@ import (
 	"warren/clients"
 )
 
-// warrenClient generates load with Warren's client library, package clients.
-type warrenClient struct{}
-
-// Produce implements loadClient.
-func (warrenClient) Produce(ctx context.Context, endpoint, queue string, l load, m *meter) error {
+// produceWithWarren generates load with Warren's client library.
+func produceWithWarren(ctx context.Context, endpoint, queue string, l load, m *meter) error {
 	p, err := clients.NewProducer([]string{endpoint}, clients.WithWindow(l.Window),
 		clients.WithConnectionName(connectionName(queue)),
 		clients.WithAffinity(l.locate), clients.WithTLSConfig(l.TLS))
@@ -57,12 +54,9 @@ func (warrenClient) Produce(ctx context.Context, endpoint, queue string, l load,
 	return closeErr
 }
 
-// Consume implements loadClient.
-func (warrenClient) Consume(ctx context.Context, endpoint, queue string, l load, m *meter) error {
-	handle := func(context.Context, clients.Delivery) error {
-		m.countDelivery()
-		return nil
-	}
+// consume acknowledges and discards the messages of a load, until ctx is done.
+func consume(ctx context.Context, endpoint, queue string, l load) error {
+	handle := func(context.Context, clients.Delivery) error { return nil }
 	c, err := clients.NewConsumer([]string{endpoint}, queue, handle,
 		clients.WithPrefetch(l.Window), clients.WithConnectionName(connectionName(queue)),
 		clients.WithTLSConfig(l.TLS))
@@ -74,10 +68,6 @@ func (warrenClient) Consume(ctx context.Context, endpoint, queue string, l load,
 	}
 	return nil
 }
-
-// bareClient generates load with plain amqp091-go. It publishes the same messages as warrenClient and waits
-// for confirms, but it does not reconnect, and its only deadline is for closing the connection.
-type bareClient struct{}
 
 // closeTimeout is how long a connection may take to close. A connection that the broker has blocked would
 // otherwise never close.
@@ -101,8 +91,9 @@ func openChannel(endpoint, queue string, tlsConfig *tls.Config) (*amqp.Connectio
 	return conn, channel, nil
 }
 
-// Produce implements loadClient.
-func (bareClient) Produce(ctx context.Context, endpoint, queue string, l load, m *meter) error {
+// produceWithAMQP091 generates load with plain amqp091-go. It publishes the same messages as Warren's client
+// and waits for confirms, but it does not reconnect, and its only deadline is for closing the connection.
+func produceWithAMQP091(ctx context.Context, endpoint, queue string, l load, m *meter) error {
 	conn, channel, err := openChannel(endpoint, queue, l.TLS)
 	if err != nil {
 		return err
@@ -152,34 +143,4 @@ func (bareClient) Produce(ctx context.Context, endpoint, queue string, l load, m
 		return nil // Errors caused by the end of the measurement are expected.
 	}
 	return errors.Join(err, closeErr)
-}
-
-// Consume implements loadClient.
-func (bareClient) Consume(ctx context.Context, endpoint, queue string, l load, m *meter) error {
-	conn, channel, err := openChannel(endpoint, queue, l.TLS)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	if err := channel.Qos(l.Window, 0, false); err != nil {
-		return fmt.Errorf("setting the prefetch count with amqp091-go: %w", err)
-	}
-	deliveries, err := channel.Consume(queue, "", false, false, false, false, nil)
-	if err != nil {
-		return fmt.Errorf("consuming with amqp091-go: %w", err)
-	}
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case d, open := <-deliveries:
-			if !open {
-				return errors.New("amqp091-go lost its connection")
-			}
-			m.countDelivery()
-			if err := d.Ack(false); err != nil {
-				return fmt.Errorf("acknowledging with amqp091-go: %w", err)
-			}
-		}
-	}
 }

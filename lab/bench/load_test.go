@@ -49,3 +49,11 @@ func TestTakingTurnsCancelsOutBrokerSlowdown(t *testing.T) {
 		assert.InDelta(t, 0.8, meters[1].values()["confirmed"]/meters[0].values()["confirmed"], 0.01)
 	})
 }
+
+func TestLoadBalancerGetsALoadForEachNode(t *testing.T) {
+	direct := namedLoad{"direct", load{Path: toLeader}}
+	balanced := namedLoad{"balanced", load{Path: throughBalancer}}
+	affinity := namedLoad{"affinity", load{Path: throughBalancer, Affinity: true}}
+	assert.Equal(t, []namedLoad{direct, balanced, balanced, balanced, affinity},
+		coverAllNodes([]namedLoad{direct, balanced, affinity}, 3))
+}

@@ -13,16 +13,15 @@ type Machine struct {
 	CPU   string `json:"cpu"`
 	Cores int    `json:"cores"`
 	// Memory is in bytes.
-	Memory int64 `json:"memory"`
+	Memory int64 `json:"memoryBytes"`
 	// OS is the name of the Linux distribution, and Go is the Go version.
 	OS string `json:"os"`
-	Go string `json:"go"`
+	Go string `json:"goVersion"`
 }
 
 // String returns a one-line description of the machine.
 func (m Machine) String() string {
-	return fmt.Sprintf("%d cores (%s), %.0f GiB of memory, %s, %s", m.Cores, m.CPU,
-		float64(m.Memory)/(1<<30), m.OS, m.Go)
+	return fmt.Sprintf("%d cores (%s), %.0f GiB of memory, %s", m.Cores, m.CPU, float64(m.Memory)/(1<<30), m.OS)
 }
 
 // describeMachine reads the machine's description from Linux system files. Fields that are not available

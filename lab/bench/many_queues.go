@@ -16,20 +16,20 @@ import (
 	"warren/verify/traffic"
 )
 
-// These are the metrics of the many-queues comparison. Each pause metric is the longest time without a
+// These are the metrics of the many-queues benchmark. Each pause metric is the longest time without a
 // confirm on any queue.
 var (
-	pauseKilled    = Metric{Name: "node killed", Unit: Seconds}
-	pauseRejoining = Metric{Name: "node coming back", Unit: Seconds}
-	pauseIsolated  = Metric{Name: "node isolated", Unit: Seconds}
-	pauseFrozen    = Metric{Name: "node frozen", Unit: Seconds}
-	pauseRolling   = Metric{Name: "roll", Unit: Seconds} // during a rolling restart
+	pauseKilled      = Metric{Name: "node killed", Unit: Seconds}
+	pauseRejoining   = Metric{Name: "node coming back", Unit: Seconds}
+	pausePartitioned = Metric{Name: "node partitioned", Unit: Seconds}
+	pauseFrozen      = Metric{Name: "node frozen", Unit: Seconds}
+	pauseRolling     = Metric{Name: "rolling restart", Unit: Seconds}
 	// leadersLost is the number of queues whose leader was on the killed node.
 	leadersLost = Metric{Name: "leaders lost", Unit: Times}
 	// termsPer100Leaders measures how many elections it takes to replace lost leaders. Each election starts a
 	// new Raft term.
 	termsPer100Leaders = Metric{Name: "terms per 100 leaders lost", Unit: Times}
-	baselineCPU        = Metric{Name: "processors busy without a fault", Unit: Percent}
+	baselineCPU        = Metric{Name: "CPU usage without a fault", Unit: Percent}
 	lostMessages       = Metric{Name: "lost", Unit: Messages}
 )
 
@@ -47,48 +47,54 @@ const (
 	saturatedCPUPercent = 90
 )
 
-// ManyQueuesFaults lists the faults that the many-queues comparison can inject.
-var ManyQueuesFaults = []string{"leader-killed", "leader-partitioned", "leader-paused", "roll"}
+// ManyQueuesFaults lists the faults that the many-queues benchmark can inject.
+var ManyQueuesFaults = []string{"leader-killed", "leader-partitioned", "leader-paused", "rolling-restart"}
 
 // manyQueues compares the failover times of Warren's settings and stock settings at each queue count.
-func manyQueues(o Options) Comparison {
+func manyQueues(o Options) Benchmark {
 	queueCounts := slices.Compact(slices.Sorted(slices.Values(o.Queues)))
-	warren := failoverSide{"Warren", topology.DetectFast, queueCounts}
-	stock := failoverSide{"stock settings", topology.DetectStock, queueCounts}
-	c := Comparison{
+	warren := failoverVariant{"Warren", topology.DetectFast, queueCounts}
+	stock := failoverVariant{"stock settings", topology.DetectStock, queueCounts}
+	benchmark := Benchmark{
 		Name: "many-queues",
 		Description: "The longest time without a confirm on any queue, while all queues are active. A node is " +
 			"killed up to three times at each size. The other faults are injected once, and are skipped with a " +
 			"single queue.",
-		Metrics: []Metric{pauseKilled, pauseRejoining, pauseIsolated, pauseFrozen, pauseRolling,
+		Metrics: []Metric{pauseKilled, pauseRejoining, pausePartitioned, pauseFrozen, pauseRolling,
 			leadersLost, termsPer100Leaders, baselineCPU, lostMessages},
-		Sides:       []Side{{Name: sideWarren, Measure: warren.measure}, {Name: sideStock, Measure: stock.measure}},
+		Variants: []Variant{
+			{Name: variantWarren, Measure: warren.measure}, {Name: variantStock, Measure: stock.measure},
+		},
 		Repetitions: 1,
 	}
 	for _, n := range queueCounts {
-		// atMost adds the claim that metric m with Warren's settings is at most ratio times its value with stock
+		// atMost adds the target that metric m with Warren's settings is at most ratio times its value with stock
 		// settings.
 		atMost := func(m Metric, ratio float64) {
-			c.Claims = append(c.Claims,
-				Claim{Row: warren.row(n), Metric: m.Name, Against: stock.row(n), AtMost: ratio})
+			benchmark.Targets = append(benchmark.Targets,
+				Target{Row: warren.row(n), Metric: m.Name, Against: stock.row(n), AtMost: ratio})
 		}
 		if n == 1 {
 			atMost(pauseKilled, 0.5)
 		} else {
-			c.Claims = append(c.Claims, Claim{
+			benchmark.Targets = append(benchmark.Targets, Target{
 				Row: warren.row(n), Metric: pauseKilled.Name, Against: stock.row(n), AtMost: 0.6,
 				AppliesTo: hasSpareCPU(warren.row(n), stock.row(n)),
 			})
-			for _, m := range []Metric{pauseKilled, pauseRejoining, pauseIsolated, pauseFrozen, pauseRolling} {
+			// This pause is so short that a tenth of it is less than the variation between runs.
+			benchmark.Targets = append(benchmark.Targets, Target{
+				Row: warren.row(n), Metric: pauseRejoining.Name, Against: stock.row(n), AtMost: 1.1, Margin: 0.1,
+			})
+			for _, m := range []Metric{pauseKilled, pausePartitioned, pauseFrozen, pauseRolling} {
 				atMost(m, 1.1)
 			}
 		}
-		// The first claim allows an average of 2.5 elections for each lost leader. The second claim has no bound,
-		// which means that the metric must be 0: no message may be lost.
-		c.Claims = append(c.Claims, Claim{Row: warren.row(n), Metric: termsPer100Leaders.Name, AtMost: 250},
-			Claim{Row: warren.row(n), Metric: lostMessages.Name})
+		// Replacing a leader may take 2.5 elections on average, and no message may be lost.
+		benchmark.Targets = append(benchmark.Targets,
+			Target{Row: warren.row(n), Metric: termsPer100Leaders.Name, AtMost: 250},
+			Target{Row: warren.row(n), Metric: lostMessages.Name})
 	}
-	return c
+	return benchmark
 }
 
 // hasSpareCPU returns a function that reports whether the machine was less than busyCPUPercent busy without a
@@ -103,17 +109,17 @@ func hasSpareCPU(rows ...string) func(Result) bool {
 	}
 }
 
-// failoverSide measures one failure detection setting. It deploys its own stack, and adds queues to that
+// failoverVariant measures one failure detection setting. It deploys its own stack, and adds queues to that
 // stack to reach each of the queue counts in queueCounts, which are in ascending order.
-type failoverSide struct {
+type failoverVariant struct {
 	name        string
 	detection   topology.FailureDetection
 	queueCounts []int
 }
 
-func (s failoverSide) row(queues int) string { return fmt.Sprintf("%s, queues: %d", s.name, queues) }
+func (s failoverVariant) row(queues int) string { return fmt.Sprintf("%s, queues: %d", s.name, queues) }
 
-func (s failoverSide) measure(ctx context.Context, b *Bench) error {
+func (s failoverVariant) measure(ctx context.Context, b *Bench) error {
 	stack, err := b.newScratch(ctx, largeMemorySetting, detectionSetting(s.detection))
 	if err != nil {
 		return err
@@ -129,7 +135,7 @@ func (s failoverSide) measure(ctx context.Context, b *Bench) error {
 		declared = n
 		switch err := run.measure(ctx); {
 		case errors.Is(err, errCPUSaturated):
-			b.record(Sample{Row: run.row, Size: n, Missing: err.Error()})
+			b.record(Sample{Row: run.row, Skipped: err.Error()})
 			return nil
 		case err != nil:
 			return fmt.Errorf("with %d queues: %w", n, err)
@@ -156,7 +162,7 @@ type pauseWindow struct {
 var errCPUSaturated = errors.New("the machine's CPUs are saturated even without a fault")
 
 func (r *failoverRun) record(m Metric, value float64) {
-	r.bench.record(Sample{Row: r.row, Size: r.workload.Queue.Count, Values: map[string]float64{m.Name: value}})
+	r.bench.record(Sample{Row: r.row, Values: map[string]float64{m.Name: value}})
 }
 
 // measure injects the faults under traffic, and then calculates the pauses from the history. The traffic
@@ -224,10 +230,10 @@ func (r *failoverRun) injectFaults(ctx context.Context) error {
 			err = r.kill(ctx)
 		case r.workload.Queue.Count == 1: // The outage benchmarks cover the remaining faults.
 		case name == "leader-partitioned":
-			err = r.makeUnreachable(ctx, name, pauseIsolated)
+			err = r.makeUnreachable(ctx, name, pausePartitioned)
 		case name == "leader-paused":
 			err = r.makeUnreachable(ctx, name, pauseFrozen)
-		case name == "roll":
+		case name == "rolling-restart":
 			err = r.rollingRestart(ctx)
 		}
 		if err != nil {

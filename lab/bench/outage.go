@@ -26,64 +26,64 @@ var outageMetrics = []Metric{
 	{Name: "lost", Unit: Messages},
 }
 
-// A side is one of the variants that a comparison measures. These names of sides are shared by several
-// comparisons. "Stock" means the default failure detection of Erlang, RabbitMQ and HAProxy.
+// These names of variants are shared by several benchmarks. "Stock" means the default failure detection of
+// Erlang, RabbitMQ and HAProxy.
 const (
-	sideWarren = "Warren"
-	sideStock  = "stock"
+	variantWarren = "Warren"
+	variantStock  = "stock"
 )
 
-// These are the row names of the outage comparisons.
+// These are the row names of the outage benchmarks.
 const (
-	rowWarren               = "Warren"
-	rowWarrenOnIsolatedNode = "Warren, on the isolated node"
-	rowStock                = "stock settings, Warren's client"
-	rowGoRabbitMQ           = "Warren's cluster, go-rabbitmq v0.15.0"
+	rowWarren                  = "Warren"
+	rowWarrenOnPartitionedNode = "Warren, on the partitioned node"
+	rowStock                   = "stock settings"
+	rowGoRabbitMQ              = "go-rabbitmq"
 )
 
-// outages returns the comparisons that measure how long confirms and deliveries stop during a fault. The
-// bound of each claim is in seconds or, if Against is set, a multiple of that row's median.
-func outages() []Comparison {
-	isolated := outageComparison("leader-partitioned",
-		"The leader's node is isolated from its peers, but clients can "+
+// outages returns the benchmarks that measure how long confirms and deliveries stop during a fault. The
+// bound of each target is in seconds or, if Against is set, a multiple of that row's median.
+func outages() []Benchmark {
+	partitioned := outageBenchmark("leader-partitioned",
+		"The leader's node is partitioned from its peers, but clients can "+
 			"still reach it. Clients that connect directly start on a healthy node, unless the row name indicates "+
 			"otherwise.",
-		outageClaims(4, 4)...)
-	for _, row := range []string{rowWarren, rowWarrenOnIsolatedNode} {
-		isolated.Claims = append(isolated.Claims,
-			Claim{Row: row, Metric: "confirms, any node", Against: rowGoRabbitMQ, AtMost: 1.1},
-			Claim{Row: row, Metric: "deliveries, any node", Against: rowGoRabbitMQ, AtMost: 1.1})
+		outageTargets(4, 4)...)
+	for _, row := range []string{rowWarren, rowWarrenOnPartitionedNode} {
+		partitioned.Targets = append(partitioned.Targets,
+			Target{Row: row, Metric: "confirms, any node", Against: rowGoRabbitMQ, AtMost: 1.1},
+			Target{Row: row, Metric: "deliveries, any node", Against: rowGoRabbitMQ, AtMost: 1.1})
 	}
-	isolated.Claims = append(isolated.Claims,
-		Claim{Row: rowStock, Metric: "confirms, any node", Against: rowWarren, AtLeast: 2.5},
-		Claim{Row: rowStock, Metric: "confirms, load balancer", Against: rowWarren, AtLeast: 2.5})
-	balancerKilled := outageComparison("load-balancer-killed",
+	partitioned.Targets = append(partitioned.Targets,
+		Target{Row: rowStock, Metric: "confirms, any node", Against: rowWarren, AtLeast: 2.5},
+		Target{Row: rowStock, Metric: "confirms, load balancer", Against: rowWarren, AtLeast: 2.5})
+	balancerKilled := outageBenchmark("load-balancer-killed",
 		"The load balancer is killed, and started again after a while.",
-		Claim{Row: rowWarren, Metric: "confirms, any node", AtMost: 0.25},
-		Claim{Row: rowWarren, Metric: "deliveries, any node", AtMost: 0.25},
-		Claim{Row: rowWarren, Metric: confirmedAfterRestart.Name, AtMost: 0.3},
-		Claim{Row: rowWarren, Metric: deliveredAfterRestart.Name, AtMost: 0.8})
+		Target{Row: rowWarren, Metric: "confirms, any node", AtMost: 0.25},
+		Target{Row: rowWarren, Metric: "deliveries, any node", AtMost: 0.25},
+		Target{Row: rowWarren, Metric: confirmedAfterRestart.Name, AtMost: 0.3},
+		Target{Row: rowWarren, Metric: deliveredAfterRestart.Name, AtMost: 0.8})
 	balancerKilled.Metrics = slices.Concat(balancerKilled.Metrics,
 		[]Metric{confirmedAfterRestart, deliveredAfterRestart})
-	leaderKilled := outageComparison("leader-killed", "The leader's node is killed (SIGKILL).",
-		outageClaims(0.3, 0.6)...)
-	leaderKilled.Claims = append(leaderKilled.Claims,
-		Claim{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: 0.5})
-	for _, c := range []*Comparison{&leaderKilled, &isolated} {
-		c.Metrics = slices.Concat(c.Metrics, phaseMetrics)
+	leaderKilled := outageBenchmark("leader-killed", "The leader's node is killed (SIGKILL).",
+		outageTargets(0.3, 0.6)...)
+	leaderKilled.Targets = append(leaderKilled.Targets,
+		Target{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: 0.5})
+	for _, benchmark := range []*Benchmark{&leaderKilled, &partitioned} {
+		benchmark.Metrics = slices.Concat(benchmark.Metrics, phaseMetrics)
 	}
-	rolling := outageComparison("rolling-restart", "Every node is restarted gracefully, one after the other.",
-		outageClaims(1, 1)...)
-	// With one queue, both sides pause only for the client's reconnection, which takes about 0.1 s. It takes
+	rolling := outageBenchmark("rolling-restart", "Every node is restarted gracefully, one after the other.",
+		outageTargets(1, 1)...)
+	// With one queue, both variants pause only for the client's reconnection, which takes about 0.1 s. It takes
 	// many repetitions to tell such short pauses apart.
 	rolling.Repetitions = 9
 	for _, metric := range []string{"confirms, any node", "confirms, load balancer"} {
-		rolling.Claims = append(rolling.Claims,
-			Claim{Row: rowWarren, Metric: metric, Against: rowStock, AtMost: 1.1, Margin: 0.05})
+		rolling.Targets = append(rolling.Targets,
+			Target{Row: rowWarren, Metric: metric, Against: rowStock, AtMost: 1.1, Margin: 0.05})
 	}
-	return []Comparison{
+	return []Benchmark{
 		leaderKilled,
-		isolated,
+		partitioned,
 		rolling,
 		balancerKilled,
 	}
@@ -95,12 +95,12 @@ var (
 	deliveredAfterRestart = Metric{Name: "deliveries, after its restart", Unit: Seconds}
 )
 
-// outageClaims returns the claims, or performance targets, for Warren's outages. anyNode and viaBalancer
+// outageTargets returns the targets for Warren's outages. anyNode and viaBalancer
 // are the longest allowed gaps in confirms, in seconds, for direct connections and through the load
 // balancer. Gaps in deliveries may be half a second longer.
-func outageClaims(anyNode, viaBalancer float64) []Claim {
+func outageTargets(anyNode, viaBalancer float64) []Target {
 	const deliveryAllowance = 0.5
-	return []Claim{
+	return []Target{
 		{Row: rowWarren, Metric: "confirms, any node", AtMost: anyNode},
 		{Row: rowWarren, Metric: "confirms, load balancer", AtMost: viaBalancer},
 		{Row: rowWarren, Metric: "deliveries, any node", AtMost: anyNode + deliveryAllowance},
@@ -108,21 +108,21 @@ func outageClaims(anyNode, viaBalancer float64) []Claim {
 	}
 }
 
-// outageComparison returns a comparison of three sides under the named fault: Warren's client with Warren's
+// outageBenchmark returns a benchmark of three variants under the named fault: Warren's client with Warren's
 // settings, go-rabbitmq with Warren's settings, and Warren's client with stock settings.
-func outageComparison(name, description string, claims ...Claim) Comparison {
+func outageBenchmark(name, description string, targets ...Target) Benchmark {
 	startNode := onFirstNode
 	warren := []outageRow{{rowWarren, client{placement: startNode}}}
 	if name == "leader-partitioned" {
 		// With this fault, the outage depends more on the client's node than on the client library.
 		startNode = onFollower
 		warren = []outageRow{{rowWarren, client{placement: startNode}},
-			{rowWarrenOnIsolatedNode, client{placement: onLeader}}}
+			{rowWarrenOnPartitionedNode, client{placement: onLeader}}}
 	}
 
 	type opener = func(*Bench, context.Context) (*cluster.Cluster, error)
-	side := func(side string, open opener, rows ...outageRow) Side {
-		return Side{Name: side, Measure: func(ctx context.Context, b *Bench) error {
+	newVariant := func(variant string, open opener, rows ...outageRow) Variant {
+		return Variant{Name: variant, Measure: func(ctx context.Context, b *Bench) error {
 			c, err := open(b, ctx)
 			if err != nil {
 				return err
@@ -130,17 +130,17 @@ func outageComparison(name, description string, claims ...Claim) Comparison {
 			return b.measureOutage(ctx, c, name, rows)
 		}}
 	}
-	return Comparison{
+	return Benchmark{
 		Name:        "outage/" + name,
 		Description: description + " The table shows the longest time without a confirm, and without a delivery.",
 		Metrics:     outageMetrics,
-		Sides: []Side{
-			side(sideWarren, (*Bench).clusterUnderTest, warren...),
-			side("go-rabbitmq", (*Bench).clusterUnderTest,
+		Variants: []Variant{
+			newVariant(variantWarren, (*Bench).clusterUnderTest, warren...),
+			newVariant("go-rabbitmq", (*Bench).clusterUnderTest,
 				outageRow{rowGoRabbitMQ, client{useGoRabbitMQ: true, placement: startNode}}),
-			side(sideStock, (*Bench).controlCluster, outageRow{rowStock, client{placement: startNode}}),
+			newVariant(variantStock, (*Bench).controlCluster, outageRow{rowStock, client{placement: startNode}}),
 		},
-		Claims: claims,
+		Targets: targets,
 	}
 }
 

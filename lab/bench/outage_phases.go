@@ -13,10 +13,10 @@ import (
 // leader. The third phase lasts until the client receives its next confirm. That phase has one metric for
 // each of the client's paths: directly to any node, and through the load balancer.
 var (
-	phaseDetection       = Metric{Name: "until noticed", Unit: Seconds}
-	phaseElection        = Metric{Name: "then until elected", Unit: Seconds}
-	phaseConfirmAnyNode  = Metric{Name: "then until confirmed, any node", Unit: Seconds}
-	phaseConfirmBalancer = Metric{Name: "then until confirmed, load balancer", Unit: Seconds}
+	phaseDetection       = Metric{Name: "detection", Unit: Seconds}
+	phaseElection        = Metric{Name: "election", Unit: Seconds}
+	phaseConfirmAnyNode  = Metric{Name: "first confirm, any node", Unit: Seconds}
+	phaseConfirmBalancer = Metric{Name: "first confirm, load balancer", Unit: Seconds}
 )
 
 var phaseMetrics = []Metric{phaseDetection, phaseElection, phaseConfirmAnyNode, phaseConfirmBalancer}

@@ -15,64 +15,41 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// sampleRun returns a run with one comparison. The comparison has two measured rows ("Warren" and "a & b"),
-// a skipped row and a failed row. Of its two performance targets (claims), the first is met and the second
-// is not.
+// sampleRun returns a run with one benchmark. The benchmark has two measured rows ("Warren" and "a & b"),
+// a skipped row and a failed row. Of its two targets, only the first is met.
 func sampleRun() Run {
 	c := Result{Name: "throughput/x", Description: "What <it> shows.",
 		Metrics: []Metric{{Name: "confirmed", Unit: PerSecond},
-			{Name: "p99", Unit: Seconds}}, Repetitions: 2, Load: 0.4}
+			{Name: "p99", Unit: Seconds}}, Repetitions: 2, LoadAverage: 0.4, Baseline: "Warren"}
 	c.add(Sample{Row: "Warren", Values: map[string]float64{"confirmed": 12_000, "p99": 0.004}})
 	c.add(Sample{Row: "Warren", Values: map[string]float64{"confirmed": 14_000, "p99": 0.006}})
 	c.add(Sample{Row: "a & b", Values: map[string]float64{"confirmed": 6_500, "p99": 0.9}})
-	c.findOrAddRow("peer").Missing = "it has no TLS"
+	c.findOrAddRow("peer").Skipped = "it has no TLS"
 	c.findOrAddRow("broken").Errors = []string{"no quorum"}
-	c.claims = []Claim{{Row: "Warren", Metric: "confirmed", Against: "a & b", AtLeast: 1.5},
+	c.targets = []Target{{Row: "Warren", Metric: "confirmed", Against: "a & b", AtLeast: 1.5},
 		{Row: "Warren", Metric: "p99", AtMost: 0.001}}
-	c.finalize()
-	c.claims = nil // This field is not serialized.
+	c.checkTargets()
+	c.targets = nil // This field is not serialized.
 	return Run{Stack: "dev", Series: "4.3", Machine: Machine{Cores: 2, CPU: "a CPU"},
-		Started: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
-		Took:    time.Minute, Comparisons: []Result{c}}
+		Started:  time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
+		Duration: time.Minute, Benchmarks: []Result{c}}
 }
 
 func TestPrintShowsMediansRangesRatiosAndTargets(t *testing.T) {
 	var b strings.Builder
-	require.NoError(t, sampleRun().Comparisons[0].print(&b))
+	require.NoError(t, sampleRun().Benchmarks[0].print(&b))
 	require.NoError(t, sampleRun().PrintSummary(&b))
 	text := b.String()
 	for _, want := range []string{
-		"13,000/s  (12,000/s to 14,000/s)    5 ms  (4 ms to 6 ms)   1.00", "0.50",
-		"peer was not measured: it has no TLS",
-		"broken FAILED once: no quorum",
-		"HOLDS  confirmed of Warren: at least 1.5 × a & b; measured 13,000/s, limit 9,750/s",
-		"BROKEN  p99 of Warren: at most 1 ms; measured 5 ms",
-		"Targets not met: 1",
+		"13,000/s (12,000/s to 14,000/s)  1.00", "0.50",
+		"FAIL  peer was skipped: it has no TLS",
+		"FAIL  broken failed: no quorum",
+		"PASS  confirmed of Warren: at least 1.5 × a & b; measured 13,000/s, limit 9,750/s",
+		"FAIL  missed target: p99 of Warren: at most 1 ms; measured 5 ms",
+		"Measured on 2 January 2026, on 2 cores",
 	} {
 		assert.Contains(t, text, want)
 	}
-}
-
-// An opinion is the original tutorial's assessment of a queue type. The column of opinions appears only if
-// some row has an opinion.
-func TestOpinionsAreShownNextToMeasurements(t *testing.T) {
-	run := sampleRun()
-	var table strings.Builder
-	require.NoError(t, run.Comparisons[0].print(&table))
-	assert.NotContains(t, table.String(), opinionHeading)
-
-	run.Comparisons[0].add(Sample{Row: "Warren", Opinion: "fast, hardly safe"})
-	table.Reset()
-	require.NoError(t, run.Comparisons[0].print(&table))
-	assert.Regexp(t, `ratio +`+opinionHeading+`\n`, table.String())
-	assert.Regexp(t, `Warren.* 1\.00 +fast, hardly safe\n`, table.String())
-
-	dir := t.TempDir()
-	require.NoError(t, run.write(dir))
-	page, err := os.ReadFile(filepath.Join(dir, HTMLFile))
-	require.NoError(t, err)
-	assert.Contains(t, string(page), "<th>"+opinionHeading+"</th>")
-	assert.Contains(t, string(page), "<td>fast, hardly safe</td>")
 }
 
 func TestWriteSavesHTMLAndJSON(t *testing.T) {
@@ -90,13 +67,13 @@ func TestWriteSavesHTMLAndJSON(t *testing.T) {
 	html := string(page)
 	assert.Equal(t, 2, strings.Count(html, "<svg "), "one plot per metric")
 	assert.NotContains(t, html, "<it>")
-	assert.NotContains(t, html, "http://", "the page must be self-contained")
+	assert.NotRegexp(t, `(src|href)=`, html, "the page must be self-contained")
 	assert.NotContains(t, html, "ZgotmplZ", "html/template must not have rejected a value as unsafe")
-	assert.Contains(t, html, "Targets not met: 1")
+	assert.Contains(t, html, "Some targets were missed")
 }
 
 func TestPlotIsWellFormed(t *testing.T) {
-	c := sampleRun().Comparisons[0]
+	c := sampleRun().Benchmarks[0]
 	for _, m := range c.Metrics {
 		decoder := xml.NewDecoder(strings.NewReader(string(plot(c, m))))
 		for {
@@ -124,12 +101,6 @@ func TestScale(t *testing.T) {
 	assert.Equal(t, barsLeft, linear.x(0))
 	assert.Equal(t, barsRight, linear.x(25))
 	assert.Equal(t, []float64{0, 5, 10, 15, 20, 25}, linear.ticks())
-
-	logarithmic := newScale(rows(0.02, 20), "x")
-	assert.True(t, logarithmic.logarithmic)
-	assert.Equal(t, barsLeft, logarithmic.x(0), "zero must map to the left edge")
-	assert.InDelta(t, barsRight, logarithmic.x(20), 1e-9)
-	assert.InDeltaSlice(t, []float64{0.01, 0.1, 1, 10}, logarithmic.ticks(), 1e-9)
 
 	assert.Equal(t, barsLeft, newScale(rows(0, 0), "x").x(0))
 }

@@ -5,177 +5,105 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strings"
 	"text/tabwriter"
 
 	"warren/verify/report"
 )
 
-// PrintSummary prints the environment of the run and the targets that were not met.
+// Conditions says when, where and with which version of RabbitMQ the run was measured.
+func (r Run) Conditions() string {
+	text := fmt.Sprintf("Measured on %s, on %s", r.Started.Format("2 January 2006"), r.Machine)
+	// The series is not set if every benchmark has used installations of its own.
+	if r.Series != "" {
+		text += ", with RabbitMQ " + r.Series
+	}
+	return text + "."
+}
+
+// PrintSummary prints the conditions and the duration of the run.
 func (r Run) PrintSummary(w io.Writer) error {
-	fmt.Fprintf(w, "\n%s\n", r.Machine)
-	// The stack is not set if every comparison has used installations of its own.
-	if r.Stack != "" {
-		fmt.Fprintf(w, "RabbitMQ %s, stack %s, ", r.Series, r.Stack)
-	}
-	fmt.Fprintf(w, "%s, took %s\n", r.Started.Format("2006-01-02 15:04 MST"), report.Duration(r.Took))
-	for _, c := range r.Comparisons {
-		for _, claim := range c.Claims {
-			if claim.Unknown {
-				fmt.Fprintf(w, "Not checked: %s\n", claim.Text)
-			}
-		}
-	}
-	broken := r.Broken()
-	if len(broken) == 0 {
-		_, err := fmt.Fprintln(w, "\nAll measured targets were met.")
-		return err
-	}
-	fmt.Fprintf(w, "\nTargets not met: %d\n", len(broken))
-	for _, claim := range broken {
-		fmt.Fprintf(w, "  - %s\n", claim.Text)
-	}
-	return nil
+	_, err := fmt.Fprintf(w, "\n%s\nThe run took %s.\n", r.Conditions(), report.Duration(r.Duration))
+	return err
 }
 
-// print writes the result as a text table, followed by any failed measurements and the outcome of each
-// target. The table shows each median, the minimum and maximum in parentheses, and the ratio of the first
-// metric to its value in the first row.
+// print writes the result as a text table, followed by the targets that were met and by any problems.
 func (r Result) print(w io.Writer) error {
-	fmt.Fprintf(w, "\n%s (repetitions: %d, load average before: %.1f)\n%s\n", r.Name, r.Repetitions, r.Load,
-		r.Description)
-	printTable := printWide
-	switch {
-	case r.NoRatios:
-		printTable = printMedians
-	case len(r.Metrics) > maxWideMetrics:
-		printTable = printLong
-	}
-	if err := printTable(w, r); err != nil {
-		return err
-	}
-	for _, row := range r.Rows {
-		if row.Missing != "" {
-			fmt.Fprintf(w, "  %s was not measured: %s\n", row.Name, row.Missing)
-		}
-		for _, e := range row.Errors {
-			fmt.Fprintf(w, "  %s FAILED once: %s\n", row.Name, e)
-		}
-	}
-	for _, claim := range r.Claims {
-		fmt.Fprintf(w, "  %s  %s\n", outcome(claim), claim.Text)
-	}
-	return nil
-}
-
-// maxWideMetrics is the number of metrics that fit side by side in a table.
-const maxWideMetrics = 5
-
-// opinionHeading is the heading of the column that shows how the original tutorial (see docs/tutorial.md)
-// assesses each queue type.
-const opinionHeading = "according to the tutorial"
-
-// printWide prints one line per row, with a column for each metric and for the tutorial's assessment, if
-// any.
-func printWide(w io.Writer, result Result) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprint(table, "\t")
-	for _, m := range result.Metrics {
-		fmt.Fprintf(table, "%s\t(min to max)\t", m.Name)
-	}
-	fmt.Fprint(table, "ratio\t")
-	if result.HasOpinions() {
-		fmt.Fprint(table, opinionHeading+"\t")
-	}
-	fmt.Fprintln(table)
-	for _, row := range result.Rows {
-		fmt.Fprintf(table, "%s\t", row.Name)
-		for _, m := range result.Metrics {
-			if s, ok := row.Values[m.Name]; ok {
-				fmt.Fprintf(table, "%s\t%s\t", format(s.Median, m.Unit), formatRange(s, m.Unit))
-			} else {
-				fmt.Fprint(table, "-\t\t")
-			}
-		}
-		if row.Ratio != 0 {
-			fmt.Fprint(table, formatRatio(row.Ratio))
-		}
-		fmt.Fprint(table, "\t")
-		if result.HasOpinions() {
-			fmt.Fprintf(table, "%s\t", row.Opinion)
-		}
-		fmt.Fprintln(table)
-	}
-	return table.Flush()
-}
-
-// printMedians prints one line per row, with only the median or the text of each metric.
-func printMedians(w io.Writer, result Result) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprint(table, "\t")
-	for _, m := range result.Metrics {
-		fmt.Fprintf(table, "%s\t", m.Name)
-	}
-	fmt.Fprintln(table)
-	for _, row := range result.Rows {
-		fmt.Fprintf(table, "%s\t", row.Name)
-		for _, m := range result.Metrics {
-			cell := cmp.Or(row.Texts[m.Name], "-")
-			if s, ok := row.Values[m.Name]; ok {
-				cell = format(s.Median, m.Unit)
-			}
-			fmt.Fprintf(table, "%s\t", cell)
-		}
-		fmt.Fprintln(table)
-	}
-	return table.Flush()
-}
-
-// printLong prints one line per metric and row. Each line ends with the ratio of its median to that of the
-// first row with the same Size, which is the scale of the measurement, such as the number of queues.
-func printLong(w io.Writer, result Result) error {
+	fmt.Fprintf(w, "\n%s (repetitions: %d, load average before: %.1f)\n%s\n", r.Name, r.Repetitions,
+		r.LoadAverage, r.Description)
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for _, m := range result.Metrics {
-		name := m.Name // This is only printed on the metric's first line.
-		var base Summary
-		size := 0
-		for _, row := range result.Rows {
-			s, ok := row.Values[m.Name]
-			if !ok {
-				continue
-			}
-			if name != "" || row.Size != size {
-				base, size = s, row.Size
-			}
-			ratio := ""
-			if base.Median != 0 {
-				ratio = formatRatio(s.Median / base.Median)
-			}
-			fmt.Fprintf(table, "  %s\t%s\t%s\t%s\t%s\n", name, row.Name, format(s.Median, m.Unit),
-				formatRange(s, m.Unit), ratio)
-			name = ""
+	for _, line := range r.Table() {
+		fmt.Fprintf(table, "  %s\n", strings.Join(line, "\t"))
+	}
+	for _, t := range r.Targets {
+		if t.Status == Met {
+			fmt.Fprintf(table, "  PASS  %s\n", t.Text)
 		}
+	}
+	for _, problem := range r.problems() {
+		fmt.Fprintf(table, "  FAIL  %s\n", problem)
 	}
 	return table.Flush()
 }
 
-// formatRange formats the minimum and maximum. It returns an empty string if there are fewer than two
-// values.
-func formatRange(s Summary, unit Unit) string {
-	if len(s.Values) < 2 {
-		return ""
+// Table returns the cells of the result's table, starting with the headings. Each metric is a column, unless
+// there are so many metrics that the table is easier to read with a line for each.
+func (r Result) Table() [][]string {
+	names := []string{""}
+	for _, row := range r.Rows {
+		names = append(names, row.Name)
 	}
-	return fmt.Sprintf("(%s to %s)", format(s.Min, unit), format(s.Max, unit))
+	lines := [][]string{names}
+	for _, m := range r.Metrics {
+		values, ratios := []string{m.Name}, []string{"ratio"}
+		for _, row := range r.Rows {
+			values = append(values, row.cell(m))
+			ratios = append(ratios, r.ratio(row.Name, r.Baseline, m.Name))
+		}
+		lines = append(lines, values)
+		if r.Baseline != "" {
+			lines = append(lines, ratios)
+		}
+	}
+	if len(r.Metrics) > 2*len(r.Rows) {
+		return lines
+	}
+	return transpose(lines)
 }
 
-// outcome returns the word that the report shows for a target's result.
-func outcome(claim ClaimResult) string {
-	switch {
-	case claim.Unknown:
-		return "UNKNOWN"
-	case claim.Holds:
-		return "HOLDS"
+func transpose(lines [][]string) [][]string {
+	columns := make([][]string, len(lines[0]))
+	for _, line := range lines {
+		for i, cell := range line {
+			columns[i] = append(columns[i], cell)
+		}
 	}
-	return "BROKEN"
+	return columns
+}
+
+// noValue is shown in place of a value that was not measured.
+const noValue = "–"
+
+// cell formats the median of a metric, followed by the minimum and the maximum if they differ.
+func (r Row) cell(m Metric) string {
+	s, measured := r.Values[m.Name]
+	switch {
+	case !measured:
+		return cmp.Or(r.Texts[m.Name], noValue)
+	case s.Min == s.Max:
+		return format(s.Median, m.Unit)
+	}
+	return fmt.Sprintf("%s (%s to %s)", format(s.Median, m.Unit), format(s.Min, m.Unit), format(s.Max, m.Unit))
+}
+
+// ratio formats the median of a metric in row, divided by its median in the row baseline.
+func (r Result) ratio(row, baseline, metric string) string {
+	value, measured := r.median(row, metric)
+	base, _ := r.median(baseline, metric)
+	if !measured || base == 0 {
+		return noValue
+	}
+	return fmt.Sprintf("%.2f", value/base)
 }
 
 // PrintJSON writes the run as JSON.
@@ -185,14 +113,13 @@ func (r Run) PrintJSON(w io.Writer) error {
 	return encoder.Encode(r)
 }
 
-// PrintList prints the name and description of each comparison, and its sides, which are the variants that
-// it compares.
-func PrintList(w io.Writer, comparisons []Comparison) error {
+// PrintList prints the name, description and variants of each benchmark.
+func PrintList(w io.Writer, benchmarks []Benchmark) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for _, c := range comparisons {
-		fmt.Fprintf(table, "%s\t%s\n", c.Name, c.Description)
-		for _, side := range c.Sides {
-			fmt.Fprintf(table, "\t  %s\n", side.Name)
+	for _, benchmark := range benchmarks {
+		fmt.Fprintf(table, "%s\t%s\n", benchmark.Name, benchmark.Description)
+		for _, variant := range benchmark.Variants {
+			fmt.Fprintf(table, "\t  %s\n", variant.Name)
 		}
 	}
 	return table.Flush()

@@ -9,6 +9,7 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/topology"
 	"warren/verify/traffic"
 )
 
@@ -34,6 +35,16 @@ func declareQueues(ctx context.Context, c *cluster.Cluster, queues ...traffic.Qu
 		})
 	}
 	return group.Wait()
+}
+
+// declareIdleQueues declares count quorum queues, and waits until all their replicas are online.
+func (b *Bench) declareIdleQueues(ctx context.Context, c *cluster.Cluster, count int) error {
+	b.logf("  declaring %d queues", count)
+	queues := traffic.Queue{Name: queuePrefix + "idle", Type: topology.QuorumQueue, Count: count}
+	if err := declareQueues(ctx, c, queues.Family()...); err != nil {
+		return err
+	}
+	return waitRecovered(ctx, c)
 }
 
 // deleteBenchmarkQueues deletes all benchmark queues.

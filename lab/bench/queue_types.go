@@ -19,33 +19,27 @@ import (
 
 // These metrics are measured for each queue type in addition to throughput.
 var (
-	killOutage      = Metric{Name: "outage, node killed", Unit: Seconds}
-	diskLossPercent = Metric{Name: "lost with a disk", Unit: Percent}
+	killOutage      = Metric{Name: "pause, node killed", Unit: Seconds}
+	diskLossPercent = Metric{Name: "lost, volume replaced", Unit: Percent}
 )
 
-// queueTypes measures the speed and safety of each queue type, so that the results can be compared with the
-// ratings in the original tutorial (see docs/tutorial.md). Mirrored queues require RabbitMQ 3.
-func queueTypes() Comparison {
-	// Each type's tutorialRating is shown with the results.
-	quorum := newQueueType(topology.QuorumQueue, "good speed, very safe, recommended")
-	stream := newQueueType(topology.StreamQueue, "not covered")
-	classic := newQueueType(topology.ClassicQueue, "fast, hardly safe, not recommended")
-	mirrored := newQueueType(topology.ClassicQueue, "not so fast, safer, deprecated")
-	mirrored.name = "classic, mirrored"
-	mirrored.mirrored = true
-	return Comparison{
+// queueTypes measures the speed and safety of each queue type. Mirrored queues require RabbitMQ 3.
+func queueTypes() Benchmark {
+	quorum := queueType{name: "quorum", workload: topology.QuorumQueue}
+	stream := queueType{name: "stream", workload: topology.StreamQueue}
+	classic := queueType{name: "classic", workload: topology.ClassicQueue}
+	mirrored := queueType{name: "classic, mirrored", workload: topology.ClassicQueue, mirrored: true}
+	return Benchmark{
 		Name: "queue-types",
 		Description: "For each queue type: the confirm rate of one producer, the longest time without a confirm " +
 			"when the leader's node is killed, and the share of queued messages that is lost when that node loses " +
 			"its disk.",
 		Metrics: []Metric{loadMetrics[0], loadMetrics[1], killOutage, diskLossPercent},
-		Sides: []Side{
-			queueTypesSide("4.3", topology.LocalImage, quorum, stream, classic),
-			queueTypesSide("3.10", topology.ImagePrefix+"rabbitmq:3.10", quorum, stream, classic, mirrored),
+		Variants: []Variant{
+			queueTypesVariant("4.3", topology.LocalImage, quorum, stream, classic),
+			queueTypesVariant("3.10", topology.ImagePrefix+"rabbitmq:3.10", quorum, stream, classic, mirrored),
 		},
-		// A claim without AtLeast and AtMost requires the metric to be 0, so these queue types must not lose any
-		// messages.
-		Claims: []Claim{
+		Targets: []Target{
 			{Row: "quorum, 4.3", Metric: diskLossPercent.Name},
 			{Row: "stream, 4.3", Metric: diskLossPercent.Name},
 		},
@@ -53,24 +47,18 @@ func queueTypes() Comparison {
 	}
 }
 
-// queueType describes one of the queue types in the comparison.
+// queueType describes one of the queue types in the benchmark.
 type queueType struct {
 	name string
 	// workload names the traffic workload for this type. It equals RabbitMQ's name for the queue type.
 	workload string
 	// mirrored is true if a policy mirrors the queue to every node.
 	mirrored bool
-	// tutorialRating is the assessment of this type in the tutorial's table.
-	tutorialRating string
 }
 
-func newQueueType(name, tutorialRating string) queueType {
-	return queueType{name: name, workload: name, tutorialRating: tutorialRating}
-}
-
-// queueTypesSide returns a side (a variant in the comparison) that measures the given queue types on a
+// queueTypesVariant returns a variant that measures the given queue types on a
 // temporary stack that runs image. series is the RabbitMQ release series of that image.
-func queueTypesSide(series, image string, types ...queueType) Side {
+func queueTypesVariant(series, image string, types ...queueType) Variant {
 	measure := func(ctx context.Context, b *Bench) error {
 		s, err := b.ensureScratch(ctx, "warren:image="+image)
 		if err != nil {
@@ -81,11 +69,11 @@ func queueTypesSide(series, image string, types ...queueType) Side {
 			if err != nil {
 				return fmt.Errorf("%s: %w", t.name, err)
 			}
-			b.record(Sample{Row: t.name + ", " + series, Values: values, Opinion: t.tutorialRating})
+			b.record(Sample{Row: t.name + ", " + series, Values: values})
 		}
 		return nil
 	}
-	return Side{Name: series, Measure: measure}
+	return Variant{Name: series, Measure: measure}
 }
 
 // measure measures the throughput of this queue type, its outage when the leader's node is killed, and the

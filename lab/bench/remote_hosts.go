@@ -11,7 +11,7 @@ import (
 	"warren/topology"
 )
 
-// These are the row names of the remote-hosts comparison.
+// These are the row names of the remote-hosts benchmark.
 const (
 	rowOneEngine = "one engine"
 	rowOverSSH   = "three hosts over SSH"
@@ -20,32 +20,33 @@ const (
 // hostDelay is the round-trip time between any two machines, including this machine.
 const hostDelay = 20 * time.Millisecond
 
-// everydayCommands lists the warren commands that the remote-hosts comparison measures.
+// everydayCommands lists the warren commands that the remote-hosts benchmark measures.
 var everydayCommands = []struct {
 	name   string
 	metric Metric
 }{
 	{"status", Metric{Name: "warren status", Unit: Seconds}},
-	{"up", Metric{Name: "warren up, nothing to do", Unit: Seconds}},
+	{"up", Metric{Name: "warren up, no changes", Unit: Seconds}},
 }
 
 // remoteHosts compares the duration of everyday commands on several hosts with their duration on one engine.
-func remoteHosts() Comparison {
-	c := Comparison{
+func remoteHosts() Benchmark {
+	benchmark := Benchmark{
 		Name: "remote-hosts",
 		Description: fmt.Sprintf("Duration of everyday commands for a stack on this machine's engine, and for a "+
 			"stack on three simulated hosts that are reached over SSH, with a round-trip time of %s. Every command "+
 			"has to log in to the hosts again.", hostDelay),
-		Sides: []Side{{Name: sideWarren, Measure: measureRemoteHosts}},
+		Variants: []Variant{{Name: variantWarren, Measure: measureRemoteHosts}},
+		Baseline: rowOneEngine,
 		// The stacks are deployed once, and the commands are repeated on them.
 		Repetitions: 1,
 	}
 	for _, command := range everydayCommands {
-		c.Metrics = append(c.Metrics, command.metric)
-		c.Claims = append(c.Claims,
-			Claim{Row: rowOverSSH, Metric: command.metric.Name, Against: rowOneEngine, AtMost: 2})
+		benchmark.Metrics = append(benchmark.Metrics, command.metric)
+		benchmark.Targets = append(benchmark.Targets,
+			Target{Row: rowOverSSH, Metric: command.metric.Name, Against: rowOneEngine, AtMost: 2})
 	}
-	return c
+	return benchmark
 }
 
 func measureRemoteHosts(ctx context.Context, b *Bench) error {

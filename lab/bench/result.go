@@ -1,6 +1,8 @@
 package bench
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 )
@@ -11,56 +13,42 @@ type Run struct {
 	Series  string  `json:"rabbitmqSeries"` // the RabbitMQ release series, such as "4.3"
 	Machine Machine `json:"machine"`
 
-	Started     time.Time     `json:"started"`
-	Took        time.Duration `json:"took"`
-	Comparisons []Result      `json:"comparisons"`
+	Started    time.Time     `json:"started"`
+	Duration   time.Duration `json:"duration"`
+	Benchmarks []Result      `json:"benchmarks"`
 }
 
-// Result contains the measurements of one comparison. A comparison measures several variants, which are
-// called its sides.
+// Result contains the measurements of one benchmark.
 type Result struct {
 	Name        string   `json:"name"`
-	Description string   `json:"shows"`
+	Description string   `json:"description"`
 	Metrics     []Metric `json:"metrics"`
-	// Repetitions is the planned number of measurements per side.
+	// Repetitions is the planned number of measurements per variant.
 	Repetitions int   `json:"repetitions"`
 	Rows        []Row `json:"rows"`
-	// NoRatios is a copy of [Comparison.NoRatios].
-	NoRatios bool `json:"noRatios,omitempty"`
-	// Claims contains the outcome of each performance target (see [Claim]), based on the measurements so far.
-	Claims []ClaimResult `json:"claims,omitempty"`
-	// Load is the machine's one-minute load average at the start of the comparison. It shows how busy the
+	// Baseline is a copy of [Benchmark.Baseline].
+	Baseline string `json:"baseline,omitempty"`
+	// Targets contains the outcome of each target, based on the measurements so far.
+	Targets []TargetResult `json:"targets,omitempty"`
+	// LoadAverage is the one-minute load average at the start of the benchmark. It shows how busy the
 	// machine was with other work.
-	Load float64       `json:"load"`
-	Took time.Duration `json:"took"`
+	LoadAverage float64       `json:"loadAverage"`
+	Duration    time.Duration `json:"duration"`
 
-	claims []Claim // the performance targets from which Claims is calculated
+	targets []Target // the performance targets from which Targets is calculated
 }
 
-// Row contains the measurements of one side (a variant in the comparison), or of one of that side's
-// clients.
+// Row contains the measurements of one variant, or of one of its clients.
 type Row struct {
 	Name string `json:"name"`
-	// Size is the scale of the measurement, such as the number of queues. See [Sample.Size].
-	Size int `json:"size,omitempty"`
 	// Values maps metric names to their summaries.
 	Values map[string]Summary `json:"values"`
 	// Texts contains what is shown for metrics that have no value. See [Sample.Texts].
 	Texts map[string]string `json:"texts,omitempty"`
-	// Ratio is this row's median of the first metric in Result.Metrics, divided by the corresponding median of
-	// the first row that has the same Size.
-	Ratio float64 `json:"ratio,omitempty"`
-	// Missing explains why this row could not be measured and how to fix that.
-	Missing string `json:"missing,omitempty"`
+	// Skipped explains why this row could not be measured and how to fix that.
+	Skipped string `json:"skipped,omitempty"`
 	// Errors contains the error message of each failed repetition.
 	Errors []string `json:"errors,omitempty"`
-	// Opinion is the original tutorial's assessment of the queue type in this row (see docs/tutorial.md).
-	Opinion string `json:"opinion,omitempty"`
-}
-
-// HasOpinions reports whether any row has an assessment from the tutorial.
-func (r Result) HasOpinions() bool {
-	return slices.ContainsFunc(r.Rows, func(row Row) bool { return row.Opinion != "" })
 }
 
 // findOrAddRow returns the row with the given name, and creates it if necessary.
@@ -77,33 +65,19 @@ func (r *Result) findOrAddRow(name string) *Row {
 // add adds a sample to its row.
 func (r *Result) add(s Sample) {
 	row := r.findOrAddRow(s.Row)
-	row.Size = s.Size
 	row.Texts = s.Texts
-	row.Missing = s.Missing
-	row.Opinion = s.Opinion
+	row.Skipped = s.Skipped
 	for metric, value := range s.Values {
 		row.Values[metric] = summarize(append(row.Values[metric].Values, value))
 	}
 }
 
-// finalize sorts the rows by size, calculates the ratios and evaluates the targets.
-func (r *Result) finalize() {
-	firstMetric := r.Metrics[0].Name
-	slices.SortStableFunc(r.Rows, func(a, b Row) int { return a.Size - b.Size })
-	var base float64
-	for i, row := range r.Rows {
-		summary, measured := row.Values[firstMetric]
-		if i == 0 || row.Size != r.Rows[i-1].Size {
-			base = summary.Median
-		}
-		if measured && base != 0 && !r.NoRatios {
-			r.Rows[i].Ratio = summary.Median / base
-		}
-	}
-	r.Claims = nil
-	for _, c := range r.claims {
-		if c.AppliesTo == nil || c.AppliesTo(*r) {
-			r.Claims = append(r.Claims, c.evaluate(*r))
+// checkTargets evaluates the targets against the measurements so far.
+func (r *Result) checkTargets() {
+	r.Targets = nil
+	for _, t := range r.targets {
+		if t.AppliesTo == nil || t.AppliesTo(*r) {
+			r.Targets = append(r.Targets, t.evaluate(*r))
 		}
 	}
 }
@@ -128,29 +102,35 @@ func (r Result) unit(metric string) Unit {
 	return ""
 }
 
-// Failed reports whether any repetition failed. A skipped side does not count as a failure.
-func (r Run) Failed() bool {
-	for _, c := range r.Comparisons {
-		for _, row := range c.Rows {
-			if len(row.Errors) > 0 {
-				return true
-			}
+// problems describes each measurement that failed or was skipped, and each target that was not met.
+func (r Result) problems() []string {
+	var problems []string
+	for _, row := range r.Rows {
+		if row.Skipped != "" {
+			problems = append(problems, row.Name+" was skipped: "+row.Skipped)
+		}
+		for _, reason := range row.Errors {
+			problems = append(problems, row.Name+" failed: "+reason)
 		}
 	}
-	return false
+	for _, t := range r.Targets {
+		if t.Status != Met {
+			problems = append(problems, fmt.Sprintf("%s target: %s", t.Status, t.Text))
+		}
+	}
+	return problems
 }
 
-// Broken returns the performance targets that were measured and not met.
-func (r Run) Broken() []ClaimResult {
-	var broken []ClaimResult
-	for _, c := range r.Comparisons {
-		for _, claim := range c.Claims {
-			if !claim.Holds && !claim.Unknown {
-				broken = append(broken, claim)
-			}
+// Err returns nil if every variant was measured and every target was met. A skipped variant is an error even
+// if no [Target] refers to it, because some variants check their limits themselves.
+func (r Run) Err() error {
+	var errs []error
+	for _, result := range r.Benchmarks {
+		for _, problem := range result.problems() {
+			errs = append(errs, fmt.Errorf("%s: %s", result.Name, problem))
 		}
 	}
-	return broken
+	return errors.Join(errs...)
 }
 
 // Summary contains the statistics of a metric over all repetitions.

@@ -182,8 +182,12 @@ func (b *Bench) newScratch(ctx context.Context, settings ...string) (*scratchSta
 		b.run.Stack = scratchName
 		b.run.Series = cmp.Or(b.run.Series, outputs.RabbitMQSeries)
 	}
+	// verify.Open would keep the stack's lock, for which the benchmarks' own deployments would then wait.
 	s.cluster, err = cluster.Open(outputs)
-	return s, err
+	if err != nil {
+		return nil, err
+	}
+	return s, fault.CheckUnprotected(ctx, s.cluster)
 }
 
 // unmountFaultyDisks takes all nodes off their faulty disks, even if ctx has been cancelled.

@@ -2,6 +2,8 @@ package bench
 
 import (
 	"context"
+	"fmt"
+	"net/http"
 	"testing"
 	"time"
 
@@ -60,4 +62,13 @@ func TestControlIsSkippedWithTLSOrHosts(t *testing.T) {
 		require.ErrorAs(t, err, new(skipError))
 		assert.ErrorContains(t, err, want)
 	}
+}
+
+func TestInstallationRefusesAnExistingStack(t *testing.T) {
+	c := openFakeCluster(t, func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"Volumes":[{"Name":"warren-bench-rabbit1-data"}]}`)
+	})
+	t.Setenv("DOCKER_HOST", c.Outputs().Hosts[0].Engine)
+	_, err := newInstallation(t.Context())
+	assert.ErrorContains(t, err, "a stack named bench already exists")
 }

@@ -12,31 +12,30 @@ import (
 	"warren/verify/traffic"
 )
 
-// These are the row names of the deployments comparison.
+// These are the row names of the deployment/rolling-restart benchmark.
 const (
-	rowNothingToDo    = "pulumi up, nothing to do"
+	rowNothingToDo    = "warren up, no changes"
 	rowFourBoots      = "trial node, then docker restart of each node"
-	rowRollingRestart = "pulumi up, rolling restart of three nodes"
+	rowRollingRestart = "warren up, rolling restart of three nodes"
 )
 
 // deploymentRate is the number of messages per second that each producer publishes during a deployment.
 const deploymentRate = 25
 
-// deployments measures how long it takes to redeploy a running cluster under traffic. A rolling restart
-// cannot be faster than the boots and stops that it consists of, so those are the baseline.
-func deployments() Comparison {
-	return Comparison{
-		Name: "deployments",
+// rollingDeployment measures how long it takes to redeploy a running cluster under traffic. A rolling restart
+// cannot be faster than the boots and stops that it consists of, so those are the baseline. There is no
+// target, because the safety checks are worth the time that they add.
+func rollingDeployment() Benchmark {
+	return Benchmark{
+		Name: "deployment/rolling-restart",
 		Description: "Duration of two deployments of a running cluster under traffic: one without changes, and " +
 			"one that changes a setting on all nodes. The baseline boots and stops the trial node, and then " +
 			"restarts each node and waits until its replicas are online.",
 		Metrics: []Metric{
 			{Name: "time", Unit: Seconds}, {Name: "longest gap in confirms", Unit: Seconds},
 		},
-		Sides: []Side{{Name: sideWarren, Measure: measureDeployments}},
-		Claims: []Claim{
-			{Row: rowRollingRestart, Metric: "time", Against: rowFourBoots, AtMost: 1.15, Plus: rowNothingToDo},
-		},
+		Variants: []Variant{{Name: variantWarren, Measure: measureDeployments}},
+		Baseline: rowFourBoots,
 	}
 }
 

@@ -12,10 +12,9 @@ import (
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/fault"
-	"warren/verify/traffic"
 )
 
-// These are the metrics of the repair-cpu comparison, in addition to bootDuration.
+// These are the metrics of the auto-repair/cpu benchmark, in addition to bootDuration.
 var (
 	cpuWithRepairs    = Metric{Name: "CPU with repairs", Unit: Percent}
 	cpuWithoutRepairs = Metric{Name: "CPU without", Unit: Percent}
@@ -25,8 +24,8 @@ var (
 )
 
 const (
-	sideIdle     = "idle"
-	sideSlowBoot = "slow-boot"
+	variantIdle     = "idle"
+	variantSlowBoot = "slow-boot"
 
 	idleQueueCount = 1000
 	// The CPU is measured in cpuRounds rounds of two windows each. cpuWindow is a multiple of the intervals of
@@ -40,24 +39,24 @@ const (
 )
 
 // repairCPU measures what automatic repairs cost on a healthy cluster with many queues.
-func repairCPU() Comparison {
-	return Comparison{
-		Name: "repair-cpu",
+func repairCPU() Benchmark {
+	return Benchmark{
+		Name: "auto-repair/cpu",
 		Description: "The share of one CPU that a node with 1,000 idle quorum queues uses, with and without " +
 			"the inspections for automatic repairs. One node then boots with very little CPU time, which must not " +
 			"cause a repair.",
 		Metrics: []Metric{cpuWithRepairs, cpuWithoutRepairs, cpuRatio, cpuRatioError, bootDuration, repairsMade},
-		Sides: []Side{
-			{Name: sideIdle, Measure: withIdleQueues(measureInspectionCPU)},
-			{Name: sideSlowBoot, Measure: withIdleQueues(measureSlowBoot)},
+		Variants: []Variant{
+			{Name: variantIdle, Measure: withIdleQueues(measureInspectionCPU)},
+			{Name: variantSlowBoot, Measure: withIdleQueues(measureSlowBoot)},
 		},
-		Claims: []Claim{
-			{Row: sideIdle, Metric: cpuRatio.Name, AtMost: 1.05},
-			{Row: sideIdle, Metric: repairsMade.Name},
-			{Row: sideSlowBoot, Metric: bootDuration.Name, AtLeast: slowBootTime.Seconds()},
-			{Row: sideSlowBoot, Metric: repairsMade.Name},
+		Targets: []Target{
+			{Row: variantIdle, Metric: cpuRatio.Name, AtMost: 1.05},
+			{Row: variantIdle, Metric: repairsMade.Name},
+			{Row: variantSlowBoot, Metric: bootDuration.Name, AtLeast: slowBootTime.Seconds()},
+			{Row: variantSlowBoot, Metric: repairsMade.Name},
 		},
-		Repetitions: 1, NoRatios: true,
+		Repetitions: 1,
 	}
 }
 
@@ -68,18 +67,13 @@ func withIdleQueues(
 ) func(context.Context, *Bench) error {
 	return func(ctx context.Context, b *Bench) error {
 		previous := b.scratch
-		// No other comparison uses these settings, so a stack that is reused already has the queues.
+		// No other benchmark uses these settings, so a stack that is reused already has the queues.
 		s, err := b.ensureScratch(ctx, largeMemorySetting, "warren:autoRepair=true")
 		if err != nil {
 			return err
 		}
 		if s != previous {
-			b.logf("  declaring %d queues", idleQueueCount)
-			queue := traffic.Queue{Name: queuePrefix + "idle", Type: topology.QuorumQueue, Count: idleQueueCount}
-			if err := declareQueues(ctx, s.cluster, queue.Family()...); err != nil {
-				return err
-			}
-			if err := waitRecovered(ctx, s.cluster); err != nil {
+			if err := b.declareIdleQueues(ctx, s.cluster, idleQueueCount); err != nil {
 				return err
 			}
 		}

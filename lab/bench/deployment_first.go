@@ -29,29 +29,29 @@ import (
 	"warren/topology"
 )
 
-// These are the row names of the startup comparison.
+// These are the row names of the deployment/first benchmark.
 const (
-	rowFirstUp           = "warren up"
-	rowByHand            = "the same containers by hand"
-	rowUpWithTestedImage = "warren up, from nothing, with an image that has been tested"
-	rowUpUnchanged       = "warren up, nothing to do"
+	rowFirstUp           = "warren up, with the self-test"
+	rowByHand            = "Docker API"
+	rowUpWithTestedImage = "warren up, image already tested"
+	rowUpUnchanged       = "warren up, no changes"
 )
 
-// startup measures how long it takes to create a healthy cluster when the toolchain and images are already
-// present.
-func startup() Comparison {
-	return Comparison{
-		Name: "startup",
+// firstDeployment measures how long it takes to create a healthy cluster when the toolchain and images are
+// already present. It has no target, because the self-test of the image is worth the time that it adds.
+func firstDeployment() Benchmark {
+	return Benchmark{
+		Name: "deployment/first",
 		Description: "Time to create a healthy three-node cluster with `warren up`, in a directory set up by " +
 			"`warren init`. The baseline creates and starts the same containers with the same files all at once " +
 			"through the Docker API, and waits until the job containers have exited.",
-		Metrics: []Metric{{Name: "time", Unit: Seconds}},
-		Sides:   []Side{{Name: sideWarren, Measure: measureStartup}},
-		Claims:  []Claim{{Row: rowFirstUp, Metric: "time", Against: rowByHand, AtMost: 1.5}},
+		Metrics:  []Metric{{Name: "time", Unit: Seconds}},
+		Variants: []Variant{{Name: variantWarren, Measure: measureFirstDeployment}},
+		Baseline: rowByHand,
 	}
 }
 
-func measureStartup(ctx context.Context, b *Bench) error {
+func measureFirstDeployment(ctx context.Context, b *Bench) error {
 	// The benchmarks share one temporary (scratch) stack. Delete it, because this benchmark starts from
 	// nothing.
 	b.removeScratch(ctx)
@@ -114,6 +114,9 @@ type installation struct{ dir, binary string }
 // environment variable WARREN_PROGRAM names, such as a released binary, or otherwise the repository's
 // bin/warren.
 func newInstallation(ctx context.Context, hosts ...topology.Host) (w installation, err error) {
+	if err := checkNoScratchVolumes(ctx); err != nil {
+		return w, err
+	}
 	root, _, err := deploy.Activate(ctx, ".", io.Discard)
 	if err != nil {
 		return w, err
@@ -164,6 +167,25 @@ func (w installation) run(ctx context.Context, args ...string) error {
 	command.Cancel = func() error { return syscall.Kill(-command.Process.Pid, syscall.SIGINT) }
 	if output, err := command.CombinedOutput(); err != nil {
 		return fmt.Errorf("warren %s: %w\n%s", args[0], err, output)
+	}
+	return nil
+}
+
+// checkNoScratchVolumes returns an error if this machine's engine already has data of a stack with the
+// scratch stack's name. [installation.remove] would delete that data, even if the stack is protected.
+func checkNoScratchVolumes(ctx context.Context) error {
+	docker, err := engine.Connect(topology.Host{})
+	if err != nil {
+		return err
+	}
+	defer docker.Close()
+	volumes, err := docker.Volumes(ctx, engine.OfStack(scratchName))
+	if err != nil {
+		return err
+	}
+	if len(volumes) > 0 {
+		return fmt.Errorf("a stack named %[1]s already exists: if a killed run has left it behind, remove the "+
+			"containers, volumes and network with the label %[2]s=%[1]s", scratchName, topology.LabelStack)
 	}
 	return nil
 }

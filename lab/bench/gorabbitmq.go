@@ -22,23 +22,23 @@ import (
 	"warren/verify/traffic"
 )
 
-// buildGoRabbitMQClient builds the program in lab/bench/peer on first use, and returns the path of the
+// buildGoRabbitMQClient builds the program in ./gorabbitmq on first use, and returns the path of the
 // binary. That program is a client that uses the third-party library wagslane/go-rabbitmq.
 var buildGoRabbitMQClient = sync.OnceValues(func() (string, error) {
 	root, err := project.Find(".")
 	if err != nil {
 		return "", err
 	}
-	program := filepath.Join(root, ".warren", "bench", "peer")
+	program := filepath.Join(root, ".warren", "bench", "gorabbitmq")
 	build := exec.CommandContext(context.Background(), "go", "build", "-o", program, ".")
-	build.Dir = filepath.Join(root, "lab", "bench", "peer")
+	build.Dir = filepath.Join(root, "lab", "bench", "gorabbitmq")
 	if output, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building %s: %w: %s", build.Dir, err, bytes.TrimSpace(output))
 	}
 	return program, nil
 })
 
-// These are the subcommands of the go-rabbitmq client in lab/bench/peer.
+// These are the subcommands of the go-rabbitmq client.
 const (
 	produceCommand = "produce"
 	consumeCommand = "consume"
@@ -51,7 +51,7 @@ const (
 	killDelay = 2 * time.Second
 )
 
-// goRabbitMQSupervisor runs processes of the go-rabbitmq client in lab/bench/peer, and records the events
+// goRabbitMQSupervisor runs processes of the go-rabbitmq client, and records the events
 // that they print to standard output. A process that exits on its own is restarted.
 type goRabbitMQSupervisor struct {
 	// program is the path of the client's binary, and queue is the queue that all processes use.

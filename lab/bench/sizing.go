@@ -10,20 +10,19 @@ import (
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
-	"warren/topology"
 	"warren/verify/report"
-	"warren/verify/traffic"
 )
 
-// These are the metrics of the sizes/repairs and sizes/status comparisons.
+// These are the metrics of the sizing/recovery and sizing/status benchmarks.
 var (
-	peakMemory            = Metric{Name: "most memory of a node", Unit: Bytes}
-	timeToFill            = Metric{Name: "filled", Unit: Seconds}
-	timeToRecoverFromKill = Metric{Name: "killed node back", Unit: Seconds}
-	timeToRestartAll      = Metric{Name: "roll", Unit: Seconds}
+	filledMemory          = Metric{Name: "memory when filled", Unit: Bytes}
+	peakMemory            = Metric{Name: "peak memory", Unit: Bytes}
+	timeToFill            = Metric{Name: "time to fill", Unit: Seconds}
+	timeToRecoverFromKill = Metric{Name: "node killed", Unit: Seconds}
+	timeToRestartAll      = Metric{Name: "rolling restart", Unit: Seconds}
 	timeToReplaceVolume   = Metric{Name: "volume replaced", Unit: Seconds}
 	timeToList            = Metric{Name: "time", Unit: Seconds} // the time to query the state of all queues
-	agentMemory           = Metric{Name: "most memory of an agent", Unit: Bytes}
+	agentMemory           = Metric{Name: "peak memory of an agent", Unit: Bytes}
 )
 
 // replacedNodeIndex is the index of the node whose volume is replaced.
@@ -32,34 +31,31 @@ const replacedNodeIndex = 1
 // scaled returns n multiplied by scale, but at least 1.
 func scaled(n int, scale float64) int { return max(1, int(float64(n)*scale)) }
 
-// repairTimes measures the time and memory that a heavily loaded cluster needs to recover from a killed
+// recoveryTimes measures the time and memory that a heavily loaded cluster needs to recover from a killed
 // node, a rolling restart and a lost volume.
-func repairTimes(scale float64) Comparison {
-	c := Comparison{
-		Name: "sizes/repairs",
+func recoveryTimes(scale float64) Benchmark {
+	benchmark := Benchmark{
+		Name: "sizing/recovery",
 		Description: "Three nodes with 3 GiB of memory each are filled. Then one node is killed and started, " +
 			"all nodes go through a rolling restart, and one node's volume is replaced. Each step is timed until " +
 			"all replicas and clients are back.",
-		Metrics: []Metric{peakMemory, timeToFill, timeToRecoverFromKill, timeToRestartAll, timeToReplaceVolume,
-			lostMessages},
+		Metrics: []Metric{filledMemory, peakMemory, timeToFill, timeToRecoverFromKill, timeToRestartAll,
+			timeToReplaceVolume, lostMessages},
 		Repetitions: 1,
 	}
-	add := func(side string, data clusterContents) {
-		c.Sides = append(c.Sides, Side{Name: side, Measure: func(ctx context.Context, b *Bench) error {
-			return b.measureRepairs(ctx, data)
-		}})
-		// A claim is a performance target. Without a bound, it requires the metric to be 0: no messages may be
-		// lost.
-		c.Claims = append(c.Claims, Claim{Row: data.String(), Metric: lostMessages.Name})
+	add := func(variant string, data clusterContents) {
+		measure := func(ctx context.Context, b *Bench) error { return b.measureRecovery(ctx, data) }
+		benchmark.Variants = append(benchmark.Variants, Variant{Name: variant, Measure: measure})
+		benchmark.Targets = append(benchmark.Targets, Target{Row: data.String(), Metric: lostMessages.Name})
 	}
 	add("small-messages", backlog{messages: scaled(5_000_000, scale), size: smallMessageSize})
 	add("large-messages", backlog{messages: scaled(5_000, scale), size: 1_000_000})
 	add("connections", &connections{clientCount: scaled(10_000, scale)})
 	add("classic-queues", classicQueues(scaled(10_000, scale)))
-	return c
+	return benchmark
 }
 
-func (b *Bench) measureRepairs(ctx context.Context, data clusterContents) error {
+func (b *Bench) measureRecovery(ctx context.Context, data clusterContents) error {
 	// Deploy a new stack, because nodes retain the memory that a previous measurement allocated.
 	s, err := b.newScratch(ctx, largeMemorySetting)
 	if err != nil {
@@ -104,6 +100,9 @@ func (b *Bench) measureRepairs(ctx context.Context, data clusterContents) error 
 		}
 		took := time.Since(began).Seconds()
 		b.record(Sample{Row: data.String(), Values: map[string]float64{step.metric.Name: took}})
+		if step.metric == timeToFill {
+			values[filledMemory.Name] = peak()
+		}
 		b.logf("    peak memory of a node so far: %s", format(peak(), Bytes))
 	}
 
@@ -136,22 +135,22 @@ func watchMemory(ctx context.Context, c *cluster.Cluster) func() float64 {
 	return func() float64 { return float64(peak.Load()) }
 }
 
-// These are the row names of the sizes/status comparison.
+// These are the row names of the sizing/status benchmark.
 const (
 	rowStatus  = "warren status"
-	rowListing = "one listing by the management API"
+	rowListing = "listing the queues with the management API"
 )
 
 // statusCost measures the time and memory needed to monitor thousands of queues.
-func statusCost(scale float64) Comparison {
+func statusCost(scale float64) Benchmark {
 	queues := scaled(5000, scale)
 	measure := func(ctx context.Context, b *Bench) error { return b.measureStatus(ctx, queues) }
-	return Comparison{
-		Name:        "sizes/status",
+	return Benchmark{
+		Name:        "sizing/status",
 		Description: "The cost of monitoring " + report.Number(queues) + " idle quorum queues.",
 		Metrics:     []Metric{timeToList, agentMemory},
-		Sides:       []Side{{Name: "status", Measure: measure}},
-		Claims: []Claim{
+		Variants:    []Variant{{Name: "status", Measure: measure}},
+		Targets: []Target{
 			{Row: rowStatus, Metric: timeToList.Name, Against: rowListing, AtMost: 2},
 			{Row: rowStatus, Metric: agentMemory.Name, AtMost: 100 << 20},
 		},
@@ -165,12 +164,7 @@ func (b *Bench) measureStatus(ctx context.Context, count int) error {
 		return err
 	}
 	c := s.cluster
-	b.logf("  declaring %d queues", count)
-	queues := traffic.Queue{Name: queuePrefix + "idle", Type: topology.QuorumQueue, Count: count}
-	if err := declareQueues(ctx, c, queues.Family()...); err != nil {
-		return err
-	}
-	if err := waitRecovered(ctx, c); err != nil {
+	if err := b.declareIdleQueues(ctx, c, count); err != nil {
 		return err
 	}
 	for range 3 {

@@ -8,10 +8,9 @@ import (
 	"warren/verify/report"
 )
 
-// Claim is a performance target, and the comments use both words. It is a bound on the median of one metric
-// in one row of a benchmark's result table. The bound is either fixed or relative to the median of another
-// row.
-type Claim struct {
+// Target is a bound on the median of one metric in one row of a benchmark's table. The bound is either fixed
+// or relative to the median of another row. A target without a bound requires the metric to be 0.
+type Target struct {
 	// Row and Metric name the table row and the metric whose median is bounded.
 	Row, Metric string
 	// Against names the row that the bound is relative to. It is empty for a fixed bound.
@@ -19,8 +18,6 @@ type Claim struct {
 	// AtLeast and AtMost are the lower and upper bound. They are in the metric's unit or, if Against is set,
 	// multiples of that row's median. AtMost only applies if AtLeast is 0.
 	AtLeast, AtMost float64
-	// Plus names a row whose median is added to a relative upper bound.
-	Plus string
 	// Margin is an amount, in the metric's unit, by which Row may always exceed Against, even if that is more
 	// than AtMost allows.
 	Margin float64
@@ -28,58 +25,63 @@ type Claim struct {
 	AppliesTo func(Result) bool
 }
 
-// ClaimResult is the outcome of checking a target against the measurements.
-type ClaimResult struct {
+// TargetResult is the outcome of checking a target against the measurements.
+type TargetResult struct {
 	// Text describes the target and the measured value.
-	Text string `json:"text"`
-	// Holds is true if the target was met.
-	Holds bool `json:"holds"`
-	// Unknown is true if the target could not be evaluated because a row was not measured.
-	Unknown bool `json:"unknown,omitempty"`
+	Text   string `json:"text"`
+	Status Status `json:"status"`
 }
 
+// Status says whether a target was met.
+type Status string
+
+// A target is Unchecked if a value that it depends on was not measured.
+const (
+	Met       Status = "met"
+	Missed    Status = "missed"
+	Unchecked Status = "unchecked"
+)
+
 // evaluate checks whether the measurements in r meet the target.
-func (c Claim) evaluate(r Result) ClaimResult {
-	unit := r.unit(c.Metric)
-	bound := c.AtMost
+func (t Target) evaluate(r Result) TargetResult {
+	unit := r.unit(t.Metric)
+	bound := t.AtMost
 	relation := "at most"
-	if c.AtLeast != 0 {
-		bound = c.AtLeast
+	if t.AtLeast != 0 {
+		bound = t.AtLeast
 		relation = "at least"
 	}
 
-	value, measured := r.median(c.Row, c.Metric)
+	value, measured := r.median(t.Row, t.Metric)
 	// limit is the bound in the metric's unit. It differs from bound only if the bound is relative.
 	limit := bound
 	boundText := format(bound, unit)
 	limitText := ""
-	if c.Against != "" {
-		base, ok := r.median(c.Against, c.Metric)
+	if t.Against != "" {
+		base, ok := r.median(t.Against, t.Metric)
 		measured = measured && ok
 		limit = bound * base
-		boundText = fmt.Sprintf("%g × %s", bound, quoteIfNeeded(c.Against))
-		if c.Plus != "" {
-			addend, ok := r.median(c.Plus, c.Metric)
-			measured = measured && ok
-			limit += addend
-			boundText += " + " + quoteIfNeeded(c.Plus)
-		}
-		if c.Margin != 0 {
-			limit = max(limit, base+c.Margin)
-			boundText += " or " + format(c.Margin, unit) + " more"
+		boundText = fmt.Sprintf("%g × %s", bound, quoteIfNeeded(t.Against))
+		if t.Margin != 0 {
+			limit = max(limit, base+t.Margin)
+			boundText += " or " + format(t.Margin, unit) + " more"
 		}
 		limitText = ", limit " + format(limit, unit)
 	}
 
-	text := fmt.Sprintf("%s of %s: %s %s", quoteIfNeeded(c.Metric), quoteIfNeeded(c.Row), relation, boundText)
+	text := fmt.Sprintf("%s of %s: %s %s", quoteIfNeeded(t.Metric), quoteIfNeeded(t.Row), relation, boundText)
 	if !measured {
-		return ClaimResult{Text: text + "; not measured", Unknown: true}
+		return TargetResult{Text: text + "; not measured", Status: Unchecked}
 	}
-	holds := value <= limit
-	if c.AtLeast != 0 {
-		holds = value >= limit
+	met := value <= limit
+	if t.AtLeast != 0 {
+		met = value >= limit
 	}
-	return ClaimResult{Text: text + "; measured " + format(value, unit) + limitText, Holds: holds}
+	text += "; measured " + format(value, unit) + limitText
+	if !met {
+		return TargetResult{Text: text, Status: Missed}
+	}
+	return TargetResult{Text: text, Status: Met}
 }
 
 // quoteIfNeeded puts name in quotation marks if it contains a comma, so that the reader can see where it
@@ -111,6 +113,3 @@ func format(value float64, unit Unit) string {
 		return report.Number(int(value))
 	}
 }
-
-// formatRatio formats a ratio with two decimal places.
-func formatRatio(value float64) string { return fmt.Sprintf("%.2f", value) }

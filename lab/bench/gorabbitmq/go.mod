@@ -1,4 +1,4 @@
-module warren/lab/bench/peer
+module warren/lab/bench/gorabbitmq
 
 go 1.26.0
 

@@ -1,9 +1,9 @@
-// Command peer is a producer or consumer for the outage benchmarks. It is built on a peer of Warren's
-// client library, github.com/wagslane/go-rabbitmq, and uses that library in the same way as the library's
-// examples. It is a separate module so that only the benchmarks depend on the library.
+// Command gorabbitmq is a producer or consumer for the outage benchmarks. It uses the library
+// github.com/wagslane/go-rabbitmq in the same way as the library's examples.
+// It is a separate module so that only the benchmarks depend on the library.
 //
-//	peer produce QUEUE PREFIX RATE
-//	peer consume QUEUE
+//	gorabbitmq produce QUEUE PREFIX RATE
+//	gorabbitmq consume QUEUE
 //
 // PREFIX is the beginning of each message ID, and RATE is the number of messages per second. RABBITMQ_URLS
 // contains the AMQP URIs of the endpoints, separated by spaces. The command prints one event per line to
@@ -49,7 +49,7 @@ func run(args []string) error {
 	case len(args) == 2 && args[0] == "consume":
 		return consume(conn, args[1])
 	}
-	return fmt.Errorf("usage: peer produce QUEUE PREFIX RATE, or peer consume QUEUE")
+	return fmt.Errorf("usage: gorabbitmq produce QUEUE PREFIX RATE, or gorabbitmq consume QUEUE")
 }
 
 func produce(conn *rabbitmq.Conn, queue, prefix string, rate float64) error {

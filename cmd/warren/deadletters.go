@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
-	"reflect"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -33,9 +31,6 @@ type deadLetterFlags struct {
 	// selection contains the filters other than age. buildSelection adds olderThan and newerThan to it.
 	selection            deadletters.Selection
 	olderThan, newerThan time.Duration
-	// all is the --all flag. resend and delete require it if no filter is given, so that they do not act on
-	// every message by accident.
-	all bool
 }
 
 // deadLetterFunc implements a dead-letters subcommand. It gets exactly one queue, unless it only counts
@@ -136,7 +131,7 @@ You must select the messages with at least one filter, or pass --all.`,
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	return opts.deadLetterCommand(cmd,
 		func(cmd *cobra.Command, queues []deadletters.Queue, selection deadletters.Selection) error {
-			return opts.dropDeadLetters(cmd, queues[0], selection, saveFile, yes)
+			return opts.deleteDeadLetters(cmd, queues[0], selection, saveFile, yes)
 		})
 }
 
@@ -144,17 +139,12 @@ You must select the messages with at least one filter, or pass --all.`,
 func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cobra.Command {
 	var f deadLetterFlags
 	name := cmd.Name()
-	removesMessages := name == "resend" || name == "delete"
 
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = o.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 		selection, err := f.buildSelection()
 		if err != nil {
 			return err
-		}
-		if removesMessages && !f.all && reflect.ValueOf(selection).IsZero() {
-			return errors.New("select messages with --from, --reason, --id, --older-than, --newer-than or --count, " +
-				"or pass --all")
 		}
 		queueNames, err := f.queueNames(cmd, c, name == "list" && !cmd.Flags().Changed("messages"))
 		if err != nil {
@@ -185,8 +175,8 @@ func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cob
 	flags.DurationVar(&f.newerThan, "newer-than", 0,
 		"select messages that were dead-lettered less than this long ago")
 	flags.IntVar(&f.selection.Count, "count", 0, "select at most `N` messages, or 0 for no limit")
-	if removesMessages {
-		flags.BoolVar(&f.all, "all", false, "select all messages")
+	if name != "list" {
+		flags.BoolVar(&f.selection.All, "all", false, "select all messages")
 	}
 	registerCompletion(cmd, "reason",
 		cobra.FixedCompletions(messages.DeathReasons, cobra.ShellCompDirectiveNoFileComp))
@@ -241,58 +231,7 @@ func (f deadLetterFlags) queueNames(
 	return names, nil
 }
 
-// deadLetterGroup counts the messages in a dead-letter queue that have the same source queue and reason.
-type deadLetterGroup struct {
-	rabbitmq.QueueName
-	// From is the queue that dead-lettered the messages.
-	From     string `json:"sourceQueue"`
-	Reason   string `json:"reason"`
-	Messages int    `json:"messages"`
-	// LastHour, LastDay and Older break the count down by age: less than an hour, between an hour and a day,
-	// and more than a day. They omit messages of unknown age.
-	LastHour int `json:"lastHour"`
-	LastDay  int `json:"lastDay"`
-	Older    int `json:"older"`
-	// Oldest is the earliest time at which one of the messages was dead-lettered.
-	Oldest time.Time `json:"oldestAt,omitzero"`
-}
-
-// deadLetterCounter groups messages by virtual host, dead-letter queue, source queue and reason.
-type deadLetterCounter map[[4]string]*deadLetterGroup
-
-func (c deadLetterCounter) add(queue rabbitmq.QueueName, m messages.Message) {
-	death := deadletters.DeathOf(m)
-	key := [4]string{queue.VHost, queue.Name, death.Queue, death.Reason}
-	if c[key] == nil {
-		c[key] = &deadLetterGroup{QueueName: queue, From: death.Queue, Reason: death.Reason, Oldest: death.Time}
-	}
-	group := c[key]
-	group.Messages++
-	switch age := time.Since(death.Time); {
-	case death.Time.IsZero():
-		return
-	case age < time.Hour:
-		group.LastHour++
-	case age < 24*time.Hour:
-		group.LastDay++
-	default:
-		group.Older++
-	}
-	if death.Time.Before(group.Oldest) {
-		group.Oldest = death.Time
-	}
-}
-
-func (c deadLetterCounter) groups() []deadLetterGroup {
-	groups := []deadLetterGroup{}
-	keys := slices.SortedFunc(maps.Keys(c), func(a, b [4]string) int { return slices.Compare(a[:], b[:]) })
-	for _, key := range keys {
-		groups = append(groups, *c[key])
-	}
-	return groups
-}
-
-func printDeadLetterGroups(out io.Writer, groups []deadLetterGroup) error {
+func printDeadLetterGroups(out io.Writer, groups []deadletters.Group) error {
 	if len(groups) == 0 {
 		_, err := fmt.Fprintln(out, "No matching messages were found.")
 		return err
@@ -315,16 +254,15 @@ func printDeadLetterGroups(out io.Writer, groups []deadLetterGroup) error {
 func (o *options) listDeadLetters(
 	cmd *cobra.Command, queues []deadletters.Queue, selection deadletters.Selection,
 ) error {
-	all := []deadLetterGroup{}
+	all := []deadletters.Group{}
 	var failures []error
 	for _, q := range queues {
-		counter := deadLetterCounter{}
-		if err := q.Inspect(cmd.Context(), selection,
-			func(m messages.Message) { counter.add(q.Name, m) }); err != nil {
+		groups, err := q.Summarize(cmd.Context(), selection)
+		if err != nil {
 			failures = append(failures, err)
 			continue
 		}
-		all = append(all, counter.groups()...)
+		all = append(all, groups...)
 	}
 	if len(failures) > 0 && len(all) == 0 {
 		return errors.Join(failures...)
@@ -422,57 +360,18 @@ func (o *options) printMessageCount(
 	})
 }
 
-// dropDeadLetters summarizes the selected messages and asks for confirmation. It then deletes only the
-// messages that were in the summary.
-func (o *options) dropDeadLetters(
+func (o *options) deleteDeadLetters(
 	cmd *cobra.Command, q deadletters.Queue, selection deadletters.Selection, saveFile string, yes bool,
 ) error {
-	counter := deadLetterCounter{}
-	// shown selects exactly the messages in the summary, by their digests.
-	shown := deadletters.Selection{Digests: map[deadletters.Digest]bool{}}
-	err := q.Inspect(cmd.Context(), selection, func(m messages.Message) {
-		counter.add(q.Name, m)
-		shown.Digests[deadletters.DigestOf(m)] = true
-		shown.Count++
-	})
-	if err != nil {
-		return err
-	}
-	if shown.Count == 0 {
-		return o.printMessageCount(cmd, messages.Result{}, "Deleted", 0)
-	}
-
-	if err := printDeadLetterGroups(cmd.ErrOrStderr(), counter.groups()); err != nil {
-		return err
-	}
-	if err := confirm(cmd, yes, "These messages will be deleted permanently."); err != nil {
-		return err
-	}
-
-	var save func([]messages.Message) error
-	if saveFile != "" {
-		file, err := os.OpenFile(saveFile, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
-		if err != nil {
+	result, err := q.Delete(cmd.Context(), selection, saveFile, func(groups []deadletters.Group) error {
+		if err := printDeadLetterGroups(cmd.ErrOrStderr(), groups); err != nil {
 			return err
 		}
-		defer file.Close()
-		save = func(batch []messages.Message) error { return appendMessages(file, batch) }
-	}
-	result, err := q.Drop(cmd.Context(), shown, save)
+		return confirm(cmd, yes, "These messages will be deleted permanently.")
+	})
 	if err != nil && result.Removed == 0 {
 		return err
 	}
 	printErr := o.printMessageCount(cmd, result, "Deleted", result.Removed)
 	return errors.Join(printErr, err)
-}
-
-// appendMessages writes messages as JSON lines, and syncs the file to disk.
-func appendMessages(file *os.File, batch []messages.Message) error {
-	encoder := json.NewEncoder(file)
-	for _, m := range batch {
-		if err := encoder.Encode(m); err != nil {
-			return err
-		}
-	}
-	return file.Sync()
 }

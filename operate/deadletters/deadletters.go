@@ -4,8 +4,11 @@ package deadletters
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"time"
 
@@ -23,15 +26,28 @@ type Selection struct {
 	IDs []string
 	// Before and After bound the time at which the message was dead-lettered.
 	Before, After time.Time
-	// Digests restricts the selection to the messages with these digests.
-	Digests map[Digest]bool
 	// Count is the maximum number of messages to select, starting at the head of the queue. Zero means no
 	// limit.
 	Count int
+	// All allows messages to be resent or deleted although no other field is set.
+	All bool
+
+	// digests restricts the selection to the messages with these digests.
+	digests map[digest]bool
+}
+
+// checkExplicit returns an error for an empty selection, so that a queue is not emptied by accident.
+func (s Selection) checkExplicit() error {
+	hasTime := !s.Before.IsZero() || !s.After.IsZero()
+	if s.All || s.Queue != "" || s.Reason != "" || len(s.IDs) > 0 || s.Count > 0 || hasTime {
+		return nil
+	}
+	return errors.New("select messages with --from, --reason, --id, --older-than, --newer-than or --count, " +
+		"or pass --all")
 }
 
 func (s Selection) matches(m messages.Message) bool {
-	death := DeathOf(m)
+	death := deathOf(m)
 	switch {
 	case s.Queue != "" && s.Queue != death.Queue:
 		return false
@@ -44,24 +60,24 @@ func (s Selection) matches(m messages.Message) bool {
 	case !s.After.IsZero() && !death.Time.After(s.After):
 		return false
 	}
-	return s.Digests == nil || s.Digests[DigestOf(m)]
+	return s.digests == nil || s.digests[digestOf(m)]
 }
 
-// DeathOf returns the most recent x-death entry of a message. It returns the zero value if the message was
+// deathOf returns the most recent x-death entry of a message. It returns the zero value if the message was
 // published directly to the dead-letter queue.
-func DeathOf(m messages.Message) messages.Death {
+func deathOf(m messages.Message) messages.Death {
 	if m.Death == nil {
 		return messages.Death{}
 	}
 	return *m.Death
 }
 
-// Digest identifies a message by its content.
-type Digest [sha256.Size]byte
+// digest identifies a message by its content.
+type digest [sha256.Size]byte
 
-// DigestOf returns a digest of a message's routing keys, properties and body. It excludes the headers that
+// digestOf returns a digest of a message's routing keys, properties and body. It excludes the headers that
 // count deliveries, because reading a message changes them.
-func DigestOf(m messages.Message) Digest {
+func digestOf(m messages.Message) digest {
 	properties := maps.Clone(m.Properties)
 	if headers, ok := properties["headers"].(map[string]any); ok {
 		headers = maps.Clone(headers)
@@ -174,12 +190,51 @@ func keysAtDeath(m messages.Message) []string {
 	return recorded
 }
 
-// Drop deletes the selected messages in batches. It passes each batch to save first, and deletes the batch
-// only if save succeeds.
-func (q Queue) Drop(
-	ctx context.Context, s Selection, save func([]messages.Message) error,
+// Delete passes a summary of the selected messages to confirm. If confirm returns nil, it deletes the
+// messages in that summary, which it recognizes by their content. If saveFile is not empty, each message is
+// first appended to that file as a line of JSON.
+func (q Queue) Delete(
+	ctx context.Context, s Selection, saveFile string, confirm func([]Group) error,
 ) (messages.Result, error) {
-	return q.transfer(ctx, s, save, func(messages.Message) messages.Decision { return messages.Remove() })
+	if err := s.checkExplicit(); err != nil {
+		return messages.Result{}, err
+	}
+	counts := counter{}
+	confirmed := Selection{digests: map[digest]bool{}}
+	err := q.Inspect(ctx, s, func(m messages.Message) {
+		counts.add(q.Name, m)
+		confirmed.digests[digestOf(m)] = true
+		confirmed.Count++
+	})
+	if err != nil || confirmed.Count == 0 {
+		return messages.Result{}, err
+	}
+	if err := confirm(counts.groups()); err != nil {
+		return messages.Result{}, err
+	}
+
+	var save func([]messages.Message) error
+	if saveFile != "" {
+		file, err := os.OpenFile(saveFile, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+		if err != nil {
+			return messages.Result{}, err
+		}
+		defer file.Close()
+		save = func(batch []messages.Message) error { return appendMessages(file, batch) }
+	}
+	remove := func(messages.Message) messages.Decision { return messages.Remove() }
+	return q.transfer(ctx, confirmed, save, remove)
+}
+
+// appendMessages writes messages as JSON lines, and syncs the file to disk.
+func appendMessages(file *os.File, batch []messages.Message) error {
+	encoder := json.NewEncoder(file)
+	for _, m := range batch {
+		if err := encoder.Encode(m); err != nil {
+			return err
+		}
+	}
+	return file.Sync()
 }
 
 // transfer calls decide for each selected message, and leaves all other messages in the queue. If save is
@@ -188,6 +243,9 @@ func (q Queue) transfer(
 	ctx context.Context, s Selection, save func([]messages.Message) error,
 	decide func(messages.Message) messages.Decision,
 ) (messages.Result, error) {
+	if err := s.checkExplicit(); err != nil {
+		return messages.Result{}, err
+	}
 	if err := q.checkNotStream(ctx); err != nil {
 		return messages.Result{}, err
 	}

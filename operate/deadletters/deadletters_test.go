@@ -25,7 +25,7 @@ func TestSelectionsMatchEveryFieldThatIsSet(t *testing.T) {
 	assert.True(t, all.matches(m))
 	for _, s := range []Selection{
 		{Queue: "retry"}, {Reason: "expired"}, {IDs: []string{"6"}}, {Before: deadLetteredAt}, {After: later},
-		{Digests: map[Digest]bool{DigestOf(messages.Message{}): true}},
+		{digests: map[digest]bool{digestOf(messages.Message{}): true}},
 	} {
 		assert.False(t, s.matches(m), "%+v", s)
 	}
@@ -34,13 +34,13 @@ func TestSelectionsMatchEveryFieldThatIsSet(t *testing.T) {
 }
 
 func TestDigestIgnoresDeliveryCounts(t *testing.T) {
-	digest := func(headers settings) Digest {
-		return DigestOf(messages.Message{Properties: settings{"headers": headers}})
+	digestWith := func(headers settings) digest {
+		return digestOf(messages.Message{Properties: settings{"headers": headers}})
 	}
 	// "own" stands for a header that the application has set. "x-acquired-count" is a delivery count that
 	// RabbitMQ sets.
-	assert.Equal(t, digest(settings{"own": 1}), digest(settings{"own": 1, "x-acquired-count": 2}))
-	assert.NotEqual(t, digest(settings{"own": 1}), digest(settings{"own": 2}))
+	assert.Equal(t, digestWith(settings{"own": 1}), digestWith(settings{"own": 1, "x-acquired-count": 2}))
+	assert.NotEqual(t, digestWith(settings{"own": 1}), digestWith(settings{"own": 2}))
 }
 
 func TestOriginalRoutingKeys(t *testing.T) {
@@ -94,4 +94,19 @@ func TestAResentMessageKeepsItsBCCKeys(t *testing.T) {
 	assert.Equal(t, []string{"key", "cc", "bcc"}, keysAtDeath(deadLettered("key", "cc", "bcc")))
 	// The queue has replaced the message's keys with its dead-letter routing key, so the BCC keys are gone.
 	assert.Equal(t, []string{"key", "cc"}, keysAtDeath(deadLettered("dead")), "the queue has replaced the keys")
+}
+
+func TestAnEmptySelectionRemovesNothing(t *testing.T) {
+	for _, s := range []Selection{{}, {IDs: []string{}}} {
+		_, err := Queue{}.Delete(t.Context(), s, "", nil)
+		assert.ErrorContains(t, err, "or pass --all")
+		_, err = Queue{}.transfer(t.Context(), s, nil, nil)
+		assert.ErrorContains(t, err, "or pass --all")
+	}
+	for _, s := range []Selection{
+		{All: true}, {Queue: "work"}, {Reason: "expired"}, {IDs: []string{"7"}}, {Count: 1},
+		{Before: time.Now()}, {After: time.Now()},
+	} {
+		assert.NoError(t, s.checkExplicit(), "%+v", s)
+	}
 }

@@ -30,7 +30,7 @@ const usage = `usage: agent COMMAND
   run           run a node, a join job or the reconcile job, depending on the scope in
                 the environment variable ` + topology.DesiredVariable + `
   look          print the observed state of the cluster as JSON
-  trial         boot a trial node in isolation, and check that it works with the configured settings
+  validate      boot a temporary node, and check that it works with the configured settings
   pause         keep RabbitMQ stopped for a backup, for as long as standard input keeps arriving
   certificate   load the certificate from the shared volume into HAProxy, which runs in another container
 `
@@ -44,7 +44,7 @@ func main() {
 		"run":         run,
 		"look":        printState,
 		"certificate": reloadHAProxyCertificate,
-		"trial":       trial,
+		"validate":    validate,
 		"pause":       func(ctx context.Context) error { return node.Pause(ctx, os.Stdin, os.Stdout) },
 	}
 	command, known := commands[os.Args[1]]
@@ -140,14 +140,13 @@ func printState(ctx context.Context) error {
 	return json.NewEncoder(os.Stdout).Encode(observer.ObserveAfterElections(ctx))
 }
 
-// trial boots a trial node and checks that it works. A trial node is a short-lived, isolated node that
-// validates new settings before they are applied to the cluster.
-func trial(ctx context.Context) error {
+// validate boots RabbitMQ on a temporary node, and checks that it works.
+func validate(ctx context.Context) error {
 	d, cookie, err := prepare()
 	if err != nil {
 		return err
 	}
-	return node.New(d, cookie, slog.New(logHandler(os.Stdout))).Trial(ctx, cookie)
+	return node.New(d, cookie, slog.New(logHandler(os.Stdout))).Validate(ctx, cookie)
 }
 
 // reloadHAProxyCertificate makes the running HAProxy use the certificate in the shared volume. If the

@@ -158,7 +158,7 @@ func upgradeMovedTag(r *operator) {
 	assert.NotContains(r.t, r.run(printImageID), oldImageID)
 }
 
-// correctFailedRestart deploys a setting with which nodes cannot start, with and without the trial node,
+// correctFailedRestart deploys a setting with which nodes cannot start, with and without the temporary node,
 // and then corrects it.
 func correctFailedRestart(r *operator) {
 	t := r.t
@@ -171,10 +171,10 @@ func correctFailedRestart(r *operator) {
 	assert.ErrorContains(t, err, "Line 2 of warren:rabbitmqConf is: no_such_setting = 1")
 	assert.Equal(t, before, r.NodeIDs())
 
-	t.Log("without the trial node, the rolling restart fails at its first node, and the corrected setting is " +
+	t.Log("without validation, the rolling restart fails at its first node, and the corrected setting is " +
 		"deployed")
-	r.Pulumi.Workspace().SetEnvVar(topology.SkipTrialVariable, "1")
-	defer r.Pulumi.Workspace().UnsetEnvVar(topology.SkipTrialVariable)
+	r.Pulumi.Workspace().SetEnvVar(topology.SkipValidationVariable, "1")
+	defer r.Pulumi.Workspace().UnsetEnvVar(topology.SkipValidationVariable)
 	_, err = r.Up(t.Context())
 	require.ErrorContains(t, err, "rabbit1 did not become a running member of the cluster")
 	assert.Equal(t, before[1:], r.NodeIDs()[1:])

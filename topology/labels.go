@@ -14,7 +14,8 @@ const (
 	// LabelCookie is the fingerprint of the Erlang cookie in a node's container. See
 	// [Secrets.CookieFingerprint].
 	LabelCookie = "warren.cookie"
-	// LabelInputs contains a digest of each file and option that a container was created from.
+	// LabelInputs contains a digest of each file and option that a container was created from, as
+	// NAME=DIGEST. The name of a file is its path, which tells a temporary node what to copy from its template.
 	LabelInputs = "warren.inputs"
 	// LabelNodeContainer is set on a join job, and contains the container ID of the node that the job adds to
 	// the cluster.
@@ -70,10 +71,9 @@ const (
 	RolePrometheus   = "prometheus"
 	RoleAlertmanager = "alertmanager"
 	RoleGrafana      = "grafana"
-	// RoleTrial marks the container of a trial node, which boots new settings before the real nodes receive
-	// them.
-	RoleTrial = "trial"
-	// RoleTemporaryNode marks a container that tests an image, or that reads or boots a node's data in
+	// RoleTemplate marks the node template, the container from which temporary nodes get a stack's settings.
+	RoleTemplate = "trial"
+	// RoleTemporaryNode marks a container that tests an image or settings, or reads or boots a node's data in
 	// isolation. It belongs to no stack, and is removed when the command that started it exits.
 	RoleTemporaryNode = "temporary-node"
 	// RoleLock marks the container that exists while a command may take nodes out of service. It does not have

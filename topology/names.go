@@ -13,9 +13,8 @@ const (
 	ReconcileJobHost = "reconcile"
 	// BalancerConfigHost is the host name of the container that installs HAProxy's configuration.
 	BalancerConfigHost = LoadBalancerHost + ConfigSuffix
-	// TrialHost is the last part of the container name of the trial node, which boots with new settings before
-	// the real nodes receive them.
-	TrialHost = "trial"
+	// TemplateHost is the last part of the container name of the node template. See [RoleTemplate].
+	TemplateHost = "trial"
 	// KeepalivedHost is the prefix of the names of the keepalived instances, which manage the virtual address.
 	KeepalivedHost = "keepalived"
 	// PrometheusHost, AlertmanagerHost and GrafanaHost are the host names of the monitoring containers.
@@ -127,9 +126,9 @@ func (c *Cluster) JoinJobName(n Node) string {
 	return c.ContainerName(n) + JoinJobSuffix
 }
 
-// TrialContainerName returns the container name of the trial node. The name is the same on every host that
+// TemplateName returns the container name of the node template. The name is the same on every host that
 // runs a node.
-func (c *Cluster) TrialContainerName() string { return c.NetworkName() + "-" + TrialHost }
+func (c *Cluster) TemplateName() string { return c.NetworkName() + "-" + TemplateHost }
 
 // ReconcileJobName returns the container name of the reconcile job.
 func (c *Cluster) ReconcileJobName() string { return c.NetworkName() + "-" + ReconcileJobHost }
@@ -175,9 +174,9 @@ const (
 	// PruneVariable, if it is "1", makes a deployment delete objects that are no longer in the definitions
 	// files.
 	PruneVariable = "WARREN_PRUNE"
-	// SkipTrialVariable is read by the Pulumi program. If it is "1", new settings are deployed without booting
-	// a trial node, and new images are deployed without a self-test.
-	SkipTrialVariable = "WARREN_SKIP_TRIAL"
+	// SkipValidationVariable is read by the Pulumi program. If it is "1", new settings are deployed without
+	// booting a temporary node, and new images are deployed without a self-test.
+	SkipValidationVariable = "WARREN_SKIP_VALIDATION"
 	// DesiredVariable passes the desired state to the agent in a container, as JSON.
 	DesiredVariable = "WARREN_DESIRED"
 	// ErlangArgsVariable contains extra arguments that RabbitMQ's start script passes to the Erlang virtual

@@ -50,11 +50,10 @@ const (
 	RunPath = "/run/warren"
 	// JobStatusPath is the file in which a job reports what it is waiting for and what it refuses to do.
 	JobStatusPath = RunPath + "/job.json"
-	// TrialRequestsPath contains the management API requests, if any, to send to a trial node, which is a
-	// short-lived node that validates new settings and definitions. TrialAnswersPath is where the results are
-	// written: for each request, the reason why the node rejected it, or an empty string.
-	TrialRequestsPath = UploadPath + "/requests.json"
-	TrialAnswersPath  = RunPath + "/answers.json"
+	// ValidationRequestsPath contains the management API requests to send to a temporary node, and
+	// ValidationAnswersPath the results: for each request, why the node rejected it, or an empty string.
+	ValidationRequestsPath = UploadPath + "/requests.json"
+	ValidationAnswersPath  = RunPath + "/answers.json"
 	// PauseSocketPath is the socket through which a backup requests that the agent stop RabbitMQ temporarily.
 	PauseSocketPath = RunPath + "/pause.sock"
 	// StopAllPath is a file that `warren stop --all` creates just before it stops the node's container. It

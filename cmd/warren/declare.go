@@ -90,7 +90,7 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 		cmd.PrintErrln("warning:", warning)
 	}
 	results, err := state.Apply(cmd.Context(), desired, live.Options{
-		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers, Trial: newTrial(cmd, c),
+		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers, Validator: newValidator(cmd, c),
 		Files: files,
 	})
 	// Apply can fail halfway, so its results are printed and checked even after an error.
@@ -99,10 +99,10 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 	return errors.Join(printErr, err, passwordErr)
 }
 
-// newTrial returns a [live.Trial], which validates definitions on a short-lived node before they are
+// newValidator returns a [live.Validator], which validates definitions on a temporary node before they are
 // applied to the cluster.
-func newTrial(cmd *cobra.Command, c *cluster.Cluster) live.Trial {
-	return live.Trial{Engines: c.Engines(), Stack: c.Stack(), OnStart: func() {
+func newValidator(cmd *cobra.Command, c *cluster.Cluster) live.Validator {
+	return live.Validator{Engines: c.Engines(), Stack: c.Stack(), OnStart: func() {
 		cmd.PrintErrln("Validating the definitions on a temporary node.")
 	}}
 }

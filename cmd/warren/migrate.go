@@ -283,7 +283,7 @@ func (c *migrateCommand) connect(cmd *cobra.Command, stack *cluster.Cluster) (*m
 	}
 	return &migrate.Migration{
 		Old: old, New: state, Stack: stack, AMQP: migrate.AMQPAddresses(amqp, management), CA: ca,
-		Options: c.migrationOptions, Trial: newTrial(cmd, stack),
+		Options: c.migrationOptions, Validator: newValidator(cmd, stack),
 		Progress: withTimestamps(progress.To(cmd.ErrOrStderr())),
 	}, nil
 }

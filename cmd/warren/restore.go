@@ -240,7 +240,7 @@ func (o *options) restoreDefinitions(cmd *cobra.Command, c *cluster.Cluster, fil
 	if err != nil {
 		return err
 	}
-	results, err := state.Restore(cmd.Context(), desired, newTrial(cmd, c))
+	results, err := state.Restore(cmd.Context(), desired, newValidator(cmd, c))
 	return errors.Join(o.printResults(cmd.OutOrStdout(), results), err)
 }
 

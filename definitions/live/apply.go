@@ -46,9 +46,9 @@ type Options struct {
 	// RestoreUsers recreates users that were deleted outside Warren, and resets passwords that were changed
 	// outside Warren.
 	RestoreUsers bool
-	// Trial validates new and changed definitions on a separate, short-lived node before they are applied to
+	// Validator validates new and changed definitions on a temporary node before they are applied to
 	// the cluster.
-	Trial Trial
+	Validator Validator
 }
 
 // Result reports what happened to one definition.
@@ -147,7 +147,7 @@ func (r *applier) apply(
 		}
 		return nil, fmt.Errorf("nothing was changed:\n%w", err)
 	}
-	if err := r.options.Trial.Validate(ctx, plan.ItemsToDeclare(), r.desired); err != nil {
+	if err := r.options.Validator.Validate(ctx, plan.ItemsToDeclare(), r.desired); err != nil {
 		return nil, err
 	}
 	for _, id := range plan.Present {
@@ -513,13 +513,13 @@ func (s *State) saveOwned(ctx context.Context, owned definitions.Owned) error {
 
 // Restore declares exported definitions in a cluster that has no other definitions. Users get the passwords
 // that the stack has for them, or else random passwords.
-func (s *State) Restore(ctx context.Context, app *definitions.Application, trial Trial) ([]Result, error) {
+func (s *State) Restore(ctx context.Context, app *definitions.Application, v Validator) ([]Result, error) {
 	if existing := s.ForeignDefinitions(app); len(existing) > 0 {
 		return nil, fmt.Errorf("the cluster is not empty: it contains %s; use `warren declare` to add to it",
 			strings.Join(existing, ", "))
 	}
 	passwords := s.withRandomPasswords(Passwords(s.Outputs()), app)
-	return s.Apply(ctx, app, Options{Passwords: passwords, Trial: trial})
+	return s.Apply(ctx, app, Options{Passwords: passwords, Validator: v})
 }
 
 // RestoreQueues declares the named queues and their bindings from an export of a cluster's definitions,

@@ -168,9 +168,9 @@ func (d *deployment) planApplication(ctx *pulumi.Context, state *live.State, rea
 	if err := state.Check(ctx.Context(), unchangeable, live.Options{}); err != nil {
 		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
-	d.trialItems = diff.ItemsToDeclare()
-	d.trialContext = []*definitions.Application{desired, state.Actual}
-	if err := warn(desired.Warnings(d.Topology.Series, d.trialItems)...); err != nil {
+	d.itemsToValidate = diff.ItemsToDeclare()
+	d.knownDefinitions = []*definitions.Application{desired, state.Actual}
+	if err := warn(desired.Warnings(d.Topology.Series, d.itemsToValidate)...); err != nil {
 		return err
 	}
 	if err := d.checkUpgrade(ctx.Context(), state); err != nil {
@@ -191,12 +191,12 @@ func (d *deployment) planApplication(ctx *pulumi.Context, state *live.State, rea
 }
 
 // checkUpgrade refuses an upgrade to a release series that is known to reject a feature that the cluster
-// uses. It adds the cluster's existing definitions to d.trialItems, so that the trial node finds any other
-// incompatibility before the first node is changed.
+// uses. It adds the cluster's existing definitions to d.itemsToValidate, so that the temporary node finds
+// any other incompatibility before the first node is changed.
 func (d *deployment) checkUpgrade(ctx context.Context, state *live.State) error {
 	series := d.Topology.Series
 	previous, err := topology.ParseSeries(d.Live.Last.Series)
-	if err != nil || previous.Compare(series) >= 0 || os.Getenv(topology.SkipTrialVariable) == "1" {
+	if err != nil || previous.Compare(series) >= 0 || os.Getenv(topology.SkipValidationVariable) == "1" {
 		return nil //nolint:nilerr // There is nothing to check if the previous series is unknown.
 	}
 	var reasons []string
@@ -213,11 +213,12 @@ func (d *deployment) checkUpgrade(ctx context.Context, state *live.State) error 
 		return fmt.Errorf("the cluster uses features that RabbitMQ %s does not allow, so nothing was "+
 			"changed:\n  %s\nStop using them first, or move to a new stack with `warren migrate`. To upgrade "+
 			"anyway, set %s=1", series,
-			strings.Join(reasons, "\n  "), topology.SkipTrialVariable)
+			strings.Join(reasons, "\n  "), topology.SkipValidationVariable)
 	}
 	for _, item := range state.Actual.Portable(d.Topology.ManagedUsers(), topology.ManagedTag).Items {
-		if !slices.ContainsFunc(d.trialItems, func(other definitions.Item) bool { return other.ID == item.ID }) {
-			d.trialItems = append(d.trialItems, item)
+		isItem := func(other definitions.Item) bool { return other.ID == item.ID }
+		if !slices.ContainsFunc(d.itemsToValidate, isItem) {
+			d.itemsToValidate = append(d.itemsToValidate, item)
 		}
 	}
 	return nil
@@ -292,9 +293,9 @@ func (d *deployment) applyApplication(ctx context.Context) error {
 		return err
 	}
 	options := live.Options{Passwords: live.Passwords(d.outputs), Prune: d.prune, WholeStack: true}
-	// A new cluster has nothing to lose, so it needs no trial node.
+	// A new cluster has nothing to lose, so it needs no temporary node.
 	if d.Live.Last.Deployed {
-		options.Trial = live.Trial{Engines: d.Engines, Stack: d.Topology.Stack}
+		options.Validator = live.Validator{Engines: d.Engines, Stack: d.Topology.Stack}
 	}
 	results, err := state.Apply(ctx, desired, options)
 	if err != nil {

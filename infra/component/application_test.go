@@ -191,7 +191,7 @@ func TestAnUpgradeIsRefusedIfTheNewSeriesRejectsAPolicy(t *testing.T) {
 			assert.ErrorContains(t, err, "policy p in vhost / has ha-mode, which RabbitMQ 4.0 rejects")
 		} else {
 			assert.NoError(t, err)
-			assert.Len(t, d.trialItems, 1, "the trial node must validate the existing definitions")
+			assert.Len(t, d.itemsToValidate, 1, "the temporary node must validate the existing definitions")
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestTwoClustersInOneProgram(t *testing.T) {
 		mapKeys(r.OfType(pulumitest.Network)))
 	containers := r.OfType(pulumitest.Container)
 	// Each cluster has ten containers: three nodes, their three join jobs, HAProxy, its config job, the
-	// reconcile job and the trial node.
+	// reconcile job and the node template.
 	assert.Len(t, containers, 2*10)
 	assert.Equal(t, "warren-warren-test-orders-rabbit1",
 		containers["orders-rabbit1"].Inputs["name"].StringValue())

@@ -19,8 +19,7 @@ import (
 // These are the containers that a deployment replaces. Containers that the change adds are not included.
 func TestContainersReplacedByAChange(t *testing.T) {
 	const (
-		// nodes lists the containers that have the node settings, including the trial node, which tests new
-		// settings first. joins lists the nodes' join jobs.
+		// nodes lists the containers that have the node settings, including the node template.
 		nodes = "rabbit1 rabbit2 rabbit3 trial"
 		joins = "rabbit1-join rabbit2-join rabbit3-join"
 	)

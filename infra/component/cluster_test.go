@@ -191,9 +191,9 @@ func TestNoInputRevealsASecret(t *testing.T) {
 			assert.NotContainsf(t, fmt.Sprint(pulumitest.Plain(value)), "s3cret", "%s of %s", key, res.Name)
 		}
 	}
-	// The 17 files with secrets are the Erlang cookie on the three nodes and the trial node (4), on the join
+	// The 17 files with secrets are the Erlang cookie on the three nodes and the node template (4), on the join
 	// jobs (3) and on the reconcile job (1), haproxy.cfg (1), and two configuration files on each node and on
-	// the trial node (2*4).
+	// the node template (2*4).
 	assert.Equal(t, 4+3+1+1+2*4, uploaded,
 		"wrong number of uploaded files that contain a secret")
 }
@@ -277,16 +277,16 @@ func TestAJobThatFailsFailsTheProgram(t *testing.T) {
 	assert.NotContains(t, r.OfType(pulumitest.Stash), "c-"+topology.ProtectResource)
 }
 
-func TestTheTrialNodeMatchesARealNodeButHasNoNetworkOrData(t *testing.T) {
+func TestTheNodeTemplateMatchesARealNodeButHasNoNetworkOrData(t *testing.T) {
 	containers := declare(t, &enginetest.Fake{}, topology.Config{}).OfType(pulumitest.Container)
-	trial, node := containers["trial"], containers["rabbit1"]
+	template, node := containers["trial"], containers["rabbit1"]
 	assert.Contains(t, node.DependsOn, "trial")
-	assert.Equal(t, node.Permissions(), trial.Permissions())
+	assert.Equal(t, node.Permissions(), template.Permissions())
 	for _, key := range []resource.PropertyKey{"image", "memory", "ulimits", "logDriver", "logOpts"} {
-		assert.Equal(t, node.Inputs[key], trial.Inputs[key], key)
+		assert.Equal(t, node.Inputs[key], template.Inputs[key], key)
 	}
-	assert.Equal(t, "none", trial.Inputs["networkMode"].StringValue())
-	assert.False(t, trial.Inputs.HasValue("volumes") || trial.Inputs.HasValue("ports"))
+	assert.Equal(t, "none", template.Inputs["networkMode"].StringValue())
+	assert.False(t, template.Inputs.HasValue("volumes") || template.Inputs.HasValue("ports"))
 }
 
 func TestMemoryLimit(t *testing.T) {

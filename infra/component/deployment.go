@@ -86,11 +86,10 @@ type deployment struct {
 
 	// changes describes the changes to the application's definitions, in human-readable form.
 	changes []string
-	// trialItems lists the definitions that are validated on a trial node, a short-lived node outside the
-	// cluster, before any real node is changed. trialContext contains other definitions that those items may
-	// refer to.
-	trialItems   []definitions.Item
-	trialContext []*definitions.Application
+	// itemsToValidate lists the definitions that are validated on a temporary node before any real node is
+	// changed. knownDefinitions contains other definitions that those items may refer to.
+	itemsToValidate  []definitions.Item
+	knownDefinitions []*definitions.Application
 	// prune is true if the deployment removes definitions that are no longer in the files.
 	prune bool
 	// reconciled resolves when the cluster has exactly the desired nodes and is serving clients.
@@ -101,9 +100,9 @@ type deployment struct {
 	cancelWaits context.CancelFunc
 	// lock keeps other commands from taking nodes out of service. See lock.go.
 	lock *disruption.Lock
-	// trialOnce runs the trial node at most once per deployment, and trialErr is the result.
-	trialOnce sync.Once
-	trialErr  error
+	// validationOnce runs the validation at most once per deployment, and validationErr is the result.
+	validationOnce sync.Once
+	validationErr  error
 }
 
 // run declares the cluster. Every problem that can be detected in advance is reported before anything is
@@ -277,7 +276,7 @@ func (d *deployment) runPreflightChecks(ctx *pulumi.Context) error {
 	if selfTestErr == nil {
 		if !d.selfTest.HasRun() {
 			warnings = append(warnings, fmt.Sprintf("the image %s was not tested, and its version of Erlang/OTP "+
-				"was not checked, because %s is set", d.Topology.Image, topology.SkipTrialVariable))
+				"was not checked, because %s is set", d.Topology.Image, topology.SkipValidationVariable))
 		}
 		for _, failure := range d.selfTest.Failures {
 			warnings = append(warnings, failure.Error())

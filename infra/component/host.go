@@ -26,14 +26,13 @@ type dockerHost struct {
 	host        string
 	engine      *engine.Client
 	unreachable bool
-	// trial is the container of the trial node, which boots new settings before the real nodes get them. It is
-	// nil if the host has no node.
-	trial *docker.Container
+	// template is the container from which temporary nodes are copied. It is nil if the host has no node.
+	template *docker.Container
 	// image is the ID of the RabbitMQ image.
 	image pulumi.StringInput
 }
 
-// declareHosts declares the provider, network, RabbitMQ image and trial node of each host. The result is
+// declareHosts declares the provider, network, RabbitMQ image and node template of each host. The result is
 // keyed by host name.
 func (d *deployment) declareHosts(ctx *pulumi.Context) (hosts map[string]*dockerHost, err error) {
 	hosts = map[string]*dockerHost{}
@@ -67,7 +66,7 @@ func (d *deployment) declareHosts(ctx *pulumi.Context) (hosts map[string]*docker
 		if err != nil {
 			return nil, err
 		}
-		h.trial, err = h.newTrial(ctx, d.name(withHostSuffix(topology.TrialHost, host)))
+		h.template, err = h.newTemplate(ctx, d.name(withHostSuffix(topology.TemplateHost, host)))
 		if err != nil {
 			return nil, err
 		}

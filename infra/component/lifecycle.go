@@ -221,29 +221,6 @@ func jobStatus(ctx context.Context, docker *engine.Client, name string) (status 
 	return status
 }
 
-// runToCompletion starts a container and waits for it to exit. If the exit status is not 0, the error
-// contains the end of the container's log.
-func runToCompletion(ctx context.Context, docker *engine.Client, name string) error {
-	if err := docker.Start(ctx, name); err != nil {
-		return fmt.Errorf("starting the container: %w", err)
-	}
-	exitCode, err := docker.WaitForExit(ctx, name)
-	if err != nil {
-		return err
-	}
-	inspected, err := docker.Inspect(ctx, name)
-	if err != nil {
-		return err
-	}
-	if inspected.State.OOMKilled {
-		return errors.New("the container was killed because it reached its memory limit")
-	}
-	if exitCode != 0 {
-		return errors.New(strings.TrimSpace(logExcerpts(ctx, docker, name)))
-	}
-	return nil
-}
-
 const (
 	// logTailLines is the number of log lines to read. It is more than a node writes between two crashes.
 	logTailLines = 200

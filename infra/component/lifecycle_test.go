@@ -134,18 +134,3 @@ func TestAJobMayTakeLong(t *testing.T) {
 		assert.Equal(t, "orders has caught up", reported)
 	})
 }
-
-func TestRunToCompletion(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		docker := &enginetest.Fake{States: []enginetest.State{{Exited: true}}, Handlers: exitAfter(time.Minute, 0)}
-		require.NoError(t, runToCompletion(t.Context(), docker.Client(), "trial"))
-		assert.Equal(t, []string{"trial"}, docker.Started)
-
-		docker = &enginetest.Fake{
-			States:   []enginetest.State{{Exited: true, ExitCode: 1}},
-			Logs:     map[string]string{"trial": "no such setting"},
-			Handlers: exitAfter(time.Minute, 1),
-		}
-		assert.ErrorContains(t, runToCompletion(t.Context(), docker.Client(), "trial"), "no such setting")
-	})
-}

@@ -68,13 +68,13 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 		}
 		return err
 	})
-	// The node also waits until the container of its host's trial node has been created.
-	dependencies := append(slices.Clip(args.dependsOn), created(args.trial))
+	// The node also waits until its host's node template has been created.
+	dependencies := append(slices.Clip(args.dependsOn), created(args.template))
 	if _, moves := args.Live.MovesFrom(args.node); moves {
 		// When a node moves to another host, Pulumi deletes the old volume, and with it the old container, before
 		// it calls any hook. A hook would be too late to stop the node gracefully, so removeOld runs as a
 		// dependency of the node's resources instead.
-		inputs := []pulumi.Output{args.trial.ID()}
+		inputs := []pulumi.Output{args.template.ID()}
 		for _, dependency := range dependencies {
 			inputs = append(inputs, dependency)
 		}
@@ -165,7 +165,7 @@ func newNodeContainer(
 	}, opts...)
 }
 
-// baseContainerArgs returns the container arguments that a node and its trial node share.
+// baseContainerArgs returns the container arguments that a node and the node template share.
 func (a nodeArgs) baseContainerArgs(cluster *topology.Cluster) *docker.ContainerArgs {
 	openFiles := a.openFiles(a.node)
 	return &docker.ContainerArgs{

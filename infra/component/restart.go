@@ -13,8 +13,8 @@ import (
 	"warren/internal/observe"
 )
 
-// removeOldContainer prepares a node for a new container. It first tests the new settings on the trial
-// node, a short-lived node outside the cluster. It then waits until the planner allows the node to stop,
+// removeOldContainer prepares a node for a new container. It first tests the new settings on a temporary
+// node outside the cluster. It then waits until the planner allows the node to stop,
 // stops the node gracefully, and removes its container. During a preview, it only checks that the planner
 // does not refuse the replacement.
 func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Context) error {
@@ -25,7 +25,7 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 	if pulumiCtx.DryRun() {
 		return nil
 	}
-	if err := a.runTrial(ctx, pulumiCtx); err != nil {
+	if err := a.validate(ctx, pulumiCtx); err != nil {
 		return err
 	}
 

@@ -144,8 +144,8 @@ func placeOf(stack string, o dockerObject) (placement, bool) {
 		return placement{balancer + "-" + topology.KeepalivedHost, topology.LoadBalancerType, balancer}, true
 	case topology.RolePrometheus, topology.RoleAlertmanager, topology.RoleGrafana:
 		return placement{name, topology.MonitoringType, onHost("monitoring")}, true
-	case topology.RoleTrial:
-		return placement{name: onHost(name)}, name == topology.TrialHost
+	case topology.RoleTemplate:
+		return placement{name: onHost(name)}, name == topology.TemplateHost
 	case topology.RoleReconcileJob:
 		return placement{name: name}, true
 	}

@@ -76,23 +76,23 @@ func (s *LiveState) NodeGeneration(cluster *topology.Cluster, n topology.Node, g
 	return s.generation(key, s.Containers[key].Lost || s.lossConfirmed && group.Action.MayBootstrap.Is(true))
 }
 
-// TrialGeneration returns the generation of a host's trial node, the container that tests new settings.
-// That container is normally stopped, so being stopped does not change its generation.
-func (s *LiveState) TrialGeneration(cluster *topology.Cluster, host string) string {
-	return s.generation(ObjectKey{host, cluster.TrialContainerName()}, false)
+// TemplateGeneration returns the generation of a host's node template. That container never runs, so being
+// stopped does not change its generation.
+func (s *LiveState) TemplateGeneration(cluster *topology.Cluster, host string) string {
+	return s.generation(ObjectKey{host, cluster.TemplateName()}, false)
 }
 
-// SettingsHaveRun reports whether the current settings had already been used to boot a node before this
-// deployment. That node may have been the trial node, which exists to test new settings, or a real node
-// that was created after the trial node. id is the current ID of the trial node's container on the host. If
-// this deployment has replaced that container, its settings are new, and the result is false.
+// SettingsHaveRun reports whether a node had already booted with the current settings before this deployment,
+// which is the case if it was created after the node template. id is the current ID of the template on the
+// host. If this deployment has replaced the template, the settings are new, and the result is false.
 func (s *LiveState) SettingsHaveRun(cluster *topology.Cluster, host, id string) bool {
-	trial := s.Containers[ObjectKey{host, cluster.TrialContainerName()}]
-	ran := trial.Succeeded
+	template := s.Containers[ObjectKey{host, cluster.TemplateName()}]
 	for _, c := range s.Containers {
-		ran = ran || c.Role == topology.RoleNode && c.Created >= trial.Created && !c.Lost
+		if c.Role == topology.RoleNode && c.Created >= template.Created && !c.Lost {
+			return template.ID == id
+		}
 	}
-	return ran && trial.ID == id
+	return false
 }
 
 // generation returns the current generation of a container, or the next one if increment is true. A missing

@@ -27,7 +27,7 @@ func containerNames(cluster *topology.Cluster, host string) map[string]string {
 	maps.Copy(names, monitoringNames(cluster, host))
 	for _, n := range cluster.Nodes {
 		if n.Host == host {
-			names[cluster.TrialContainerName()] = "the trial node"
+			names[cluster.TemplateName()] = "the node template"
 			names[cluster.ContainerName(n)] = "node " + n.Name
 			names[cluster.JoinJobName(n)] = "the join job of node " + n.Name
 		}

@@ -44,7 +44,7 @@ type ImageTest struct {
 // returns the result of the last deployment if neither the image nor Warren's Erlang code has changed.
 //
 // The error is an *Error if Warren cannot deploy the image, or if the existing nodes cannot be switched to
-// its version of Erlang/OTP. If [topology.SkipTrialVariable] is set, a new image is not tested, and the
+// its version of Erlang/OTP. If [topology.SkipValidationVariable] is set, a new image is not tested, and the
 // result is empty.
 func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTest, error) {
 	ctx, cancel := context.WithTimeout(ctx, selfTestTimeout)
@@ -62,7 +62,7 @@ func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTe
 	if isTested && last.ModulesVersion == erlang.Version() && !retest {
 		return last, nil
 	}
-	if os.Getenv(topology.SkipTrialVariable) == "1" {
+	if os.Getenv(topology.SkipValidationVariable) == "1" {
 		return topology.SelfTest{}, nil
 	}
 
@@ -121,7 +121,7 @@ func (t ImageTest) run(ctx context.Context, images []string) (topology.SelfTest,
 			})
 			if err != nil {
 				return &Error{[]string{fmt.Sprintf("Warren's self-test cannot run in the image %s: %v. Choose another "+
-					"warren:image. To deploy this image untested, set %s=1", name, err, topology.SkipTrialVariable)}}
+					"warren:image. To deploy this image untested, set %s=1", name, err, topology.SkipValidationVariable)}}
 			}
 			return nil
 		})

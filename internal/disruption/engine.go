@@ -155,7 +155,7 @@ func (e *engineLock) startContainer(ctx context.Context) (*lease, error) {
 // rabbitMQImage returns the RabbitMQ image of one of the containers. That image has bash, and does not have
 // to be pulled.
 func rabbitMQImage(containers []container.Summary) (image string, found bool) {
-	for _, role := range []string{topology.RoleNode, topology.RoleJoinJob, topology.RoleTrial} {
+	for _, role := range []string{topology.RoleNode, topology.RoleJoinJob, topology.RoleTemplate} {
 		hasRole := func(c container.Summary) bool { return c.Labels[topology.LabelRole] == role }
 		if i := slices.IndexFunc(containers, hasRole); i >= 0 {
 			return containers[i].ImageID, true

@@ -98,16 +98,24 @@ func (c *Client) Discard(ctx context.Context, name string) error {
 
 // ReadFile returns the contents of a file in a container. The container does not have to be running.
 func (c *Client) ReadFile(ctx context.Context, name, path string) ([]byte, error) {
+	file, err := c.CopyFrom(ctx, name, path)
+	return []byte(file.Content), err
+}
+
+// CopyFrom is like ReadFile, but also returns the file's permissions.
+func (c *Client) CopyFrom(ctx context.Context, name, path string) (File, error) {
 	copied, err := c.CopyFromContainer(ctx, name, client.CopyFromContainerOptions{SourcePath: path})
 	if err != nil {
-		return nil, err
+		return File{}, err
 	}
 	defer copied.Content.Close()
 	archive := tar.NewReader(copied.Content)
-	if _, err := archive.Next(); err != nil {
-		return nil, err
+	header, err := archive.Next()
+	if err != nil {
+		return File{}, err
 	}
-	return io.ReadAll(archive)
+	content, err := io.ReadAll(archive)
+	return File{Path: path, Content: string(content), Mode: header.Mode}, err
 }
 
 // File is a file to copy into a container. It will be owned by root.

@@ -1,6 +1,6 @@
 // Package tempnode runs temporary RabbitMQ nodes. A temporary node has no network, and its container is
 // removed when this process exits, even if the process is killed. Backups and restores use such nodes to read
-// and prepare data, and [SelfTest] uses one to test an image.
+// and prepare data, [SelfTest] uses one to test an image, and [Validate] to test settings and definitions.
 package tempnode
 
 import (
@@ -43,7 +43,6 @@ type Node struct {
 
 // Create starts the container of a temporary node. The caller must close it.
 func Create(ctx context.Context, docker *engine.Client, o Options) (*Node, error) {
-	removeAbandoned(ctx, docker)
 	o.Data.Target = topology.DataPath
 	if o.Data.Type == "" {
 		o.Data.Type = mount.TypeVolume
@@ -55,15 +54,24 @@ func Create(ctx context.Context, docker *engine.Client, o Options) (*Node, error
 	hostConfig.Memory = o.Memory
 	hostConfig.MemorySwap = o.Memory
 	hostConfig.CPUShares = 256 // A cluster node has 1024 shares, so it takes priority.
-	id, remove, err := docker.RunTethered(ctx, &container.Config{
+	return start(ctx, docker, &container.Config{
 		Image: o.Image, Hostname: o.Name, User: "root",
-		Env:    []string{topology.ToolArgsVariable + "=" + topology.NoBusyWaitArgs},
-		Labels: map[string]string{topology.LabelRole: topology.RoleTemporaryNode},
+		Env: []string{topology.ToolArgsVariable + "=" + topology.NoBusyWaitArgs},
 	}, hostConfig)
+}
+
+// start starts the container of a temporary node. It replaces the labels in config, because a temporary node
+// belongs to no stack.
+func start(
+	ctx context.Context, docker *engine.Client, config *container.Config, hostConfig *container.HostConfig,
+) (*Node, error) {
+	removeAbandoned(ctx, docker)
+	config.Labels = map[string]string{topology.LabelRole: topology.RoleTemporaryNode}
+	id, remove, err := docker.RunTethered(ctx, config, hostConfig)
 	if err != nil {
-		return nil, fmt.Errorf("starting a container for the temporary node %s: %w", o.Name, err)
+		return nil, fmt.Errorf("starting a container for the temporary node %s: %w", config.Hostname, err)
 	}
-	return &Node{Docker: docker, ID: id, Name: o.Name, remove: remove, exited: make(chan error, 1)}, nil
+	return &Node{Docker: docker, ID: id, Name: config.Hostname, remove: remove, exited: make(chan error, 1)}, nil
 }
 
 // removeAbandoned removes the containers of temporary nodes that were created more than a minute ago but

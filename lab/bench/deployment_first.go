@@ -207,8 +207,7 @@ type containerCopy struct {
 	archives [][]byte
 }
 
-// copyContainers returns copies of the scratch stack's containers, except for the short-lived trial node,
-// which only validates the settings.
+// copyContainers returns copies of the scratch stack's containers, except for the node template.
 func copyContainers(ctx context.Context, docker *engine.Client) (copies []containerCopy, err error) {
 	all, err := docker.Containers(ctx, engine.OfStack(scratchName))
 	if err != nil {
@@ -217,7 +216,7 @@ func copyContainers(ctx context.Context, docker *engine.Client) (copies []contai
 	for _, c := range all {
 		role := c.Labels[topology.LabelRole]
 		dirs := []string{topology.UploadPath}
-		if role == topology.RoleTrial {
+		if role == topology.RoleTemplate {
 			continue
 		}
 		if role == topology.RoleNode {

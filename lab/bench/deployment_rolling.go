@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"warren/internal/tempnode"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/checker"
@@ -15,7 +16,7 @@ import (
 // These are the row names of the deployment/rolling-restart benchmark.
 const (
 	rowNothingToDo    = "warren up, no changes"
-	rowFourBoots      = "trial node, then docker restart of each node"
+	rowFourBoots      = "temporary node, then docker restart of each node"
 	rowRollingRestart = "warren up, rolling restart of three nodes"
 )
 
@@ -29,7 +30,7 @@ func rollingDeployment() Benchmark {
 	return Benchmark{
 		Name: "deployment/rolling-restart",
 		Description: "Duration of two deployments of a running cluster under traffic: one without changes, and " +
-			"one that changes a setting on all nodes. The baseline boots and stops the trial node, and then " +
+			"one that changes a setting on all nodes. The baseline boots and stops the temporary node, and then " +
 			"restarts each node and waits until its replicas are online.",
 		Metrics: []Metric{
 			{Name: "time", Unit: Seconds}, {Name: "longest gap in confirms", Unit: Seconds},
@@ -57,15 +58,12 @@ func measureDeployments(ctx context.Context, b *Bench) error {
 	return nil
 }
 
-// restartByHand performs the boots and stops of a rolling restart through the Docker API. It runs the trial
-// node until it exits, and then restarts each node and waits until the cluster has recovered.
+// restartByHand performs the boots and stops of a rolling restart through the Docker API. It runs a
+// temporary node, and then restarts each node and waits until the cluster has recovered.
 func (s *scratchStack) restartByHand(ctx context.Context) error {
 	c := s.cluster
-	trial := (&topology.Cluster{Stack: scratchName}).TrialContainerName()
-	if err := c.Start(ctx, trial); err != nil {
-		return err
-	}
-	if err := waitForJob(ctx, c.Docker(), trial, trial); err != nil {
+	template := (&topology.Cluster{Stack: scratchName}).TemplateName()
+	if _, err := tempnode.Validate(ctx, c.Docker(), template); err != nil {
 		return err
 	}
 	for _, node := range c.Nodes() {

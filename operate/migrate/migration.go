@@ -44,8 +44,8 @@ type Migration struct {
 	AMQP []*url.URL
 	// CA is the PEM-encoded CA certificate of the old cluster. It is empty if the cluster uses a public CA.
 	CA string
-	// Trial validates definitions on a short-lived node before they are declared in the stack.
-	Trial live.Trial
+	// Validator validates definitions on a temporary node before they are declared in the stack.
+	Validator live.Validator
 	// Progress receives reports of what the migration is doing or waiting for.
 	Progress progress.Func
 	Options

@@ -83,7 +83,7 @@ func (m *Migration) Plan(ctx context.Context) (Plan, error) {
 	if err != nil {
 		return plan, err
 	}
-	return plan, m.Trial.Validate(ctx, plan.Items, plan.Application, m.New.Actual)
+	return plan, m.Validator.Validate(ctx, plan.Items, plan.Application, m.New.Actual)
 }
 
 func (m *Migration) checkPlugins(target definitions.Target, needed []string) error {

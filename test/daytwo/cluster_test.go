@@ -72,8 +72,7 @@ func runOperations(t *testing.T, image string, operations ...operation) {
 func testRollingRestart(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
 	underTraffic(t, c, "another memory limit", maxRestartGap, func() {
 		s.Configure(map[string]any{"warren:memoryLimit": "640MiB"})
-		// The seven replaced resources are three nodes, their three join jobs, and the trial node, which is a
-		// short-lived node that validates new settings first.
+		// The seven replaced resources are three nodes, their three join jobs, and the node template.
 		requireUpReplaces(t, s, 7)
 	})
 	requireHealthy(t, c)
@@ -90,8 +89,8 @@ func TestRollingRestartStopsAtAFailedNode(t *testing.T) {
 	s := livestack.New(t, nil)
 	c := openHealthy(t, s.MustUp())
 	// The setting below names a certificate file that rabbit2 does not have, so that node refuses to start.
-	// The trial node would refuse too, so the trial is skipped.
-	s.Pulumi.Workspace().SetEnvVar(topology.SkipTrialVariable, "1")
+	// The temporary node would refuse too, so the validation is skipped.
+	s.Pulumi.Workspace().SetEnvVar(topology.SkipValidationVariable, "1")
 	const file = topology.DataPath + "/only-here.pem"
 	for _, node := range []string{"rabbit1", "rabbit3"} {
 		s.Run(node, "bash", "-c", "echo '"+selfSignedCertificate(t)+"' >"+file)
@@ -106,7 +105,7 @@ func TestRollingRestartStopsAtAFailedNode(t *testing.T) {
 		assert.True(t, c.Serves(t.Context(), c.Nodes()[2]), "the third node serves")
 
 		s.Configure(map[string]any{"warren:rabbitmqConf": nil})
-		// The six replaced resources are the trial node, two nodes with their join jobs, and the reconcile job.
+		// The six replaced resources are the node template, two nodes with their join jobs, and the reconcile job.
 		requireUpReplaces(t, s, 6)
 	})
 	requireHealthy(t, c)
@@ -158,7 +157,7 @@ func TestUpgrade(t *testing.T) {
 		s.Configure(map[string]any{
 			"warren:image": nil, "warren:series": nil, "warren:monitoring": map[string]any{"retention": "1d"},
 		})
-		// The ten replaced resources are the image, the trial node, three nodes, three join jobs, the reconcile
+		// The ten replaced resources are the image, the node template, three nodes, three join jobs, the reconcile
 		// job and Prometheus.
 		requireUpReplaces(t, s, 10)
 	})

@@ -321,9 +321,9 @@ func testDowngradeWithoutLabels(t *testing.T, s *sharedStack) {
 	remove(s.c.Nodes()...)
 	s.Configure(olderImage)
 	// Skip the self-test of the image, which would refuse its older version of Erlang/OTP before a node starts.
-	s.Pulumi.Workspace().SetEnvVar(topology.SkipTrialVariable, "1")
+	s.Pulumi.Workspace().SetEnvVar(topology.SkipValidationVariable, "1")
 	_, err = s.Up(t.Context())
-	s.Pulumi.Workspace().UnsetEnvVar(topology.SkipTrialVariable)
+	s.Pulumi.Workspace().UnsetEnvVar(topology.SkipValidationVariable)
 	require.ErrorContains(t, err, "RabbitMQ cannot be downgraded")
 	require.ErrorContains(t, err, "4.3")
 	s.Configure(map[string]any{"warren:image": nil})

@@ -68,8 +68,7 @@ func TestKilledRollingRestarts(t *testing.T) {
 	c := openHealthy(t, s.MustUp())
 	underTraffic(t, c, "killed restarts", maxRestartGap, func() {
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 20})
-		// A rolling restart replaces seven resources: three nodes, their join jobs, and the trial node that
-		// validates the settings first.
+		// A rolling restart replaces seven resources: three nodes, their join jobs, and the node template.
 		usualDuration := requireUpReplaces(t, s, 7)
 		for killed, round := 0, 1; killed < minKills; round++ {
 			s.Configure(map[string]any{"warren:heartbeatSeconds": 20 + round})

@@ -54,8 +54,7 @@ func TestManyQueues(t *testing.T) {
 
 	underTraffic(t, c, "many queues restart", maxScaleGap, func() {
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 30})
-		// A rolling restart replaces seven resources: three nodes, their join jobs, and the trial node that
-		// validates the settings first.
+		// A rolling restart replaces seven resources: three nodes, their join jobs, and the node template.
 		requireUpReplaces(t, s, 7)
 	})
 	requireHealthy(t, c)

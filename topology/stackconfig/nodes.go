@@ -35,7 +35,7 @@ var reservedNames = map[string]string{
 	topology.LoadBalancerHost:   "the load balancer",
 	topology.BalancerConfigHost: "the job that installs HAProxy's configuration",
 	topology.ReconcileJobHost:   "the reconcile job",
-	topology.TrialHost:          "the trial node",
+	topology.TemplateHost:       "the node template",
 	topology.PrometheusHost:     "Prometheus",
 	topology.AlertmanagerHost:   "Alertmanager",
 	topology.GrafanaHost:        "Grafana",

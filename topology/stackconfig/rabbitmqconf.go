@@ -78,8 +78,8 @@ func renderedValues(c *topology.Cluster) map[string]string {
 		values["stream.replication.port_range.min"] = ""
 		values["stream.replication.port_range.max"] = ""
 	}
-	// Warren's users must not be restricted to loopback connections. The trial node, which boots new settings
-	// before they are deployed, would not detect such a restriction, because it has only a loopback address.
+	// Warren's users must not be restricted to loopback connections. The temporary node that validates new
+	// settings would not detect such a restriction, because it has only a loopback address.
 	values["loopback_users."+topology.AgentUsername] = "false"
 	values["loopback_users."+c.Username] = "false"
 	for _, n := range c.Nodes {

@@ -21,7 +21,7 @@ type reservation struct {
 // A key that Warren renders into rabbitmq.conf is protected even without an entry here, unless it is in
 // OverridableKeys. An entry is useful if it gives a better explanation, or if the key is not rendered for
 // every cluster. A setting that fails even on a single node, such as one that locks out Warren's agent,
-// needs no entry either, because Warren first boots new settings on a separate trial node.
+// needs no entry either, because Warren first boots new settings on a temporary node.
 var reservations = []reservation{
 	{
 		confKeys:     []string{"cluster_formation"},

@@ -14,12 +14,11 @@ import (
 	"warren/topology/certificate"
 )
 
-// TestTrials checks the trial node, a short-lived node that validates new settings before they are applied
-// to the cluster. No node may be replaced if the new settings do not work, and harmless settings must be
-// deployed.
+// TestNewSettingsAreValidated checks the temporary node. No node may be replaced
+// if the new settings do not work, and harmless settings must be deployed.
 //
 //cluster:long
-func TestTrials(t *testing.T) {
+func TestNewSettingsAreValidated(t *testing.T) {
 	s := livestack.New(t, nil)
 	s.MustUp()
 	before := s.NodeIDs()

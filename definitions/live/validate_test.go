@@ -9,13 +9,13 @@ import (
 	"warren/definitions"
 )
 
-// New definitions are validated by sending requests, called probes, to a short-lived trial node. The probes
+// New definitions are validated by sending requests, called probes, to a temporary node. The probes
 // must include only one of the two queues that differ only in their names, and must leave out the unused
-// virtual host and the password. The binding is redirected to an extra queue named "warren-trial".
+// virtual host and the password. The binding is redirected to an extra queue named "warren-probe".
 //
 // The test then simulates the rejection of the exchange, the queue and the binding. Both queues must be
 // reported, but not the binding, which fails only because its exchange was rejected.
-func TestTrialSendsMinimalProbesAndReportsRootCauses(t *testing.T) {
+func TestValidatorSendsMinimalProbesAndReportsRootCauses(t *testing.T) {
 	app, err := parse(t, `
 vhosts: [{name: v}, {name: unused}]
 exchanges: [{name: e, vhost: v, type: x-random}]
@@ -34,13 +34,13 @@ parameters: [{component: federation-upstream, name: u, value: {uri: 'amqp://u:${
 		paths = append(paths, p.Path)
 		rejections = append(rejections, map[string]string{
 			"exchanges/v/e": "unknown\n type", "queues/v/a": "invalid arg for queue 'a'",
-			"bindings/v/e/e/q/warren-trial": "no exchange",
+			"bindings/v/e/e/q/warren-probe": "no exchange",
 		}[p.Path])
 		assert.NotContains(t, string(p.Body), "s3cret")
 	}
 	assert.Equal(t, []string{
-		"vhosts/v", "exchanges/v/e", "parameters/federation-upstream/%2F/u", "queues/v/a", "queues/v/warren-trial",
-		"bindings/v/e/e/q/warren-trial",
+		"vhosts/v", "exchanges/v/e", "parameters/federation-upstream/%2F/u", "queues/v/a", "queues/v/warren-probe",
+		"bindings/v/e/e/q/warren-probe",
 	}, paths)
 	assert.EqualError(t, rejectedItems(probes, rejections), `the application has 3 mistakes; nothing was changed:
   app.yaml:3: exchange e in vhost v is rejected by RabbitMQ: unknown type (it needs rabbitmq_random_exchange in `+

@@ -3,7 +3,6 @@ package live
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"net/url"
@@ -11,50 +10,49 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"warren/definitions"
 	"warren/internal/engine"
 	"warren/internal/rabbitmq"
-	"warren/internal/wait"
+	"warren/internal/tempnode"
 	"warren/topology"
 )
 
-// Trial represents a stack's trial node. The trial node has the same image and settings as the other nodes,
-// but no data and no network, and it runs only while it validates something. The zero value accepts all
-// definitions.
-type Trial struct {
-	// Engines are the Docker engines that may host the trial node, and Stack is the name of its stack.
+// Validator validates definitions on a temporary node, which has the same image and settings as a stack's
+// nodes, but no data and no network. The zero value accepts all definitions.
+type Validator struct {
+	// Engines are the Docker engines of the stack, and Stack is its name.
 	Engines engine.Group
 	Stack   string
 	// OnStart is called before the node boots, which takes several seconds. It may be nil.
 	OnStart func()
 }
 
-// Validate declares the items on the trial node. It also declares the definitions that the items depend on,
+// Validate declares the items on a temporary node. It also declares the definitions that the items depend on,
 // such as their virtual hosts, and looks these up in known. If RabbitMQ rejects any of the items, the error
 // is a [topology.Problems] that lists them all.
-func (t Trial) Validate(
+func (v Validator) Validate(
 	ctx context.Context, items []definitions.Item, known ...*definitions.Application,
 ) error {
 	probes := probesFor(items, known)
-	if len(probes) == 0 || len(t.Engines) == 0 || os.Getenv(topology.SkipTrialVariable) == "1" {
+	if len(probes) == 0 || len(v.Engines) == 0 || os.Getenv(topology.SkipValidationVariable) == "1" {
 		return nil
 	}
-	if t.OnStart != nil {
-		t.OnStart()
+	if v.OnStart != nil {
+		v.OnStart()
 	}
 	var requests []rabbitmq.Request
 	for _, p := range probes {
 		requests = append(requests, p.Request)
 	}
-	answers, err := t.send(ctx, requests)
+	answers, err := v.send(ctx, requests)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("validating the definitions on the trial node: %w\nRun `warren up --stack %s` to "+
-			"repair the trial node, or set %s=1 to continue without it", err, t.Stack, topology.SkipTrialVariable)
+		return fmt.Errorf("validating the definitions on a temporary node: %w\nRun `warren up --stack %s` to "+
+			"repair the node template, or set %s=1 to skip the validation",
+			err, v.Stack, topology.SkipValidationVariable)
 	}
 	return rejectedItems(probes, answers).Err()
 }
@@ -94,8 +92,8 @@ func probesFor(items []definitions.Item, known []*definitions.Application) (prob
 		case item.Kind == definitions.User: // RabbitMQ accepts any user.
 			continue
 		case item.Kind == definitions.Binding && item.Text("destination_type") == "queue":
-			sent = item.WithDestination("warren-trial")
-			add(definitions.NewItem(definitions.Queue, map[string]any{"vhost": item.VHost, "name": "warren-trial"}))
+			sent = item.WithDestination("warren-probe")
+			add(definitions.NewItem(definitions.Queue, map[string]any{"vhost": item.VHost, "name": "warren-probe"}))
 		case item.Kind == definitions.Queue:
 			properties := definitions.Canonical([]any{item.VHost, requestBody(item)})
 			if first, seen := firstQueue[properties]; seen {
@@ -108,7 +106,7 @@ func probesFor(items []definitions.Item, known []*definitions.Application) (prob
 	}
 	ordered := definitions.New(maps.Values(toSend)).Items
 	// Virtual host limits are sent last. Otherwise a queue limit could make RabbitMQ reject the extra queue
-	// "warren-trial", to which the bindings are redirected.
+	// "warren-probe", to which the bindings are redirected.
 	for _, limitsPass := range []bool{false, true} {
 		for _, item := range ordered {
 			if (item.Kind == definitions.VHostLimits) != limitsPass {
@@ -182,70 +180,17 @@ func rejectedItems(probes []probe, answers []string) (problems topology.Problems
 	return problems.Sorted()
 }
 
-// send boots the trial node and sends it the requests. It returns one answer per request: the node's reason
-// for rejecting the request, or "" if the node accepted it. The node exits by itself, even if this process
-// stops waiting for it.
-func (t Trial) send(ctx context.Context, requests []rabbitmq.Request) (answers []string, err error) {
-	name := (&topology.Cluster{Stack: t.Stack}).TrialContainerName()
-	// Find the engine that has the trial node's container.
-	i := slices.IndexFunc(t.Engines, func(docker *engine.Client) bool {
-		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-		defer cancel()
-		_, err = docker.Inspect(ctx, name)
-		return err == nil
-	})
-	if i < 0 {
-		return nil, err
-	}
-	docker := t.Engines[i]
-
-	// Another command may still be using the node.
-	if _, err := waitForExit(ctx, docker, name); err != nil {
-		return nil, err
-	}
-	file := engine.File{Path: topology.TrialRequestsPath, Content: definitions.Canonical(requests)}
-	if err := docker.CopyTo(ctx, name, file); err != nil {
-		return nil, err
-	}
-	if err := docker.Start(ctx, name); err != nil {
-		return nil, err
-	}
-	exitCode, err := waitForExit(ctx, docker, name)
-	if err != nil {
-		return nil, err
-	}
-	if exitCode != 0 {
-		return nil, fmt.Errorf("the node failed: see `docker logs %s`", name)
-	}
-
-	// Read the requests back to verify that the answers belong to them.
-	storedRequests, err := docker.ReadFile(ctx, name, topology.TrialRequestsPath)
-	if err != nil {
-		return nil, err
-	}
-	text, err := docker.ReadFile(ctx, name, topology.TrialAnswersPath)
-	if err != nil {
-		return nil, err
-	}
-	err = json.Unmarshal(text, &answers)
-	if err != nil || string(storedRequests) != file.Content || len(answers) != len(requests) {
-		return nil, errors.New("another command was using the node at the same time")
-	}
-	return answers, nil
-}
-
-// waitForExit waits until a container is not running, and returns its exit code.
-func waitForExit(ctx context.Context, docker *engine.Client, name string) (exitCode int, err error) {
-	err = wait.Until(ctx, 100*time.Millisecond, name+" to exit", func(ctx context.Context) error {
-		container, err := docker.Inspect(ctx, name)
-		if err != nil {
-			return wait.Abort(err)
+// send sends the requests to a temporary node on the first engine that has the stack's node template, and
+// returns the answers of [tempnode.Validate].
+func (v Validator) send(ctx context.Context, requests []rabbitmq.Request) (answers []string, err error) {
+	template := (&topology.Cluster{Stack: v.Stack}).TemplateName()
+	for _, docker := range v.Engines {
+		inspectCtx, cancel := context.WithTimeout(ctx, connectTimeout)
+		_, err = docker.Inspect(inspectCtx, template)
+		cancel()
+		if err == nil {
+			return tempnode.Validate(ctx, docker, template, requests...)
 		}
-		if container.State.Running {
-			return errors.New("the container is still running")
-		}
-		exitCode = container.State.ExitCode
-		return nil
-	})
-	return exitCode, err
+	}
+	return nil, err
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"time"
 
@@ -19,23 +18,18 @@ import (
 )
 
 const (
-	// trialTimeout limits a trial, which is a test boot that validates new settings before they are applied to
-	// the cluster. A node without data boots in 5 to 50 s.
-	trialTimeout = 5 * time.Minute
+	// validationTimeout limits the boot and the checks. A node without data boots in 5 to 50 s.
+	validationTimeout = 5 * time.Minute
 	// missingPluginsPath is the file in which the node lists the configured plugins that it is not running.
 	// The node writes the file after it has booted, even if the list is empty, so the file also signals the
 	// end of the boot.
 	missingPluginsPath = topology.RunPath + "/missing"
 )
 
-// Trial boots RabbitMQ without data or a network. It returns an error if RabbitMQ exits, is missing a
+// Validate boots RabbitMQ on a temporary node. It returns an error if RabbitMQ exits, is missing a
 // configured plugin, or fails an operation that Warren or its clients need. RabbitMQ is left running, and
 // exits with the container.
-func (a *Agent) Trial(ctx context.Context, cookie string) error {
-	go a.reaper.Reap()
-	if err := os.RemoveAll(missingPluginsPath); err != nil { // The file may be left over from a previous run.
-		return err
-	}
+func (a *Agent) Validate(ctx context.Context, cookie string) error {
 	// Have the node list its missing plugins from a startup script. Querying it with a command-line tool would
 	// need a second Erlang VM.
 	script, err := erlang.StartupScript(erlang.Node("write_missing_plugins", missingPluginsPath))
@@ -46,7 +40,7 @@ func (a *Agent) Trial(ctx context.Context, cookie string) error {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, validationTimeout)
 	defer cancel()
 	var missingPlugins []byte
 	err = wait.Until(ctx, 50*time.Millisecond, "RabbitMQ to boot", func(context.Context) (err error) {
@@ -86,16 +80,13 @@ func (a *Agent) Trial(ctx context.Context, cookie string) error {
 	return a.runRequests(context.WithoutCancel(ctx), self)
 }
 
-// runRequests sends the management API requests in [topology.TrialRequestsPath], if that file exists. They
-// let the trial node validate definitions. runRequests writes a JSON array to [topology.TrialAnswersPath]
+// runRequests sends the management API requests in [topology.ValidationRequestsPath]. They
+// validate definitions. runRequests writes a JSON array to [topology.ValidationAnswersPath]
 // with one string for each request. The string is the reason why the node rejected the request, or is empty
 // if the request succeeded.
 func (a *Agent) runRequests(ctx context.Context, node string) error {
 	var requests []rabbitmq.Request
-	text, err := os.ReadFile(topology.TrialRequestsPath)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
+	text, err := os.ReadFile(topology.ValidationRequestsPath)
 	if err != nil {
 		return err
 	}
@@ -117,7 +108,7 @@ func (a *Agent) runRequests(ctx context.Context, node string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(topology.TrialAnswersPath, text, 0o600)
+	return os.WriteFile(topology.ValidationAnswersPath, text, 0o600)
 }
 
 // declareQueue logs in to the node in this container, and declares a quorum queue.
@@ -136,7 +127,7 @@ func declareQueue(ctx context.Context, password string) error {
 	if err != nil {
 		return err
 	}
-	_, err = channel.QueueDeclare("warren-trial-quorum", true, false, false, false,
+	_, err = channel.QueueDeclare("warren-probe-quorum", true, false, false, false,
 		amqp.Table{topology.QueueTypeArgument: topology.QuorumQueue})
 	return err
 }

@@ -1,0 +1,39 @@
+package tempnode
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/rabbitmq"
+	"warren/test/enginetest"
+	"warren/topology"
+)
+
+func TestValidateCopiesTheTemplateAndRemovesTheCopy(t *testing.T) {
+	const inputs = "/etc/a=0123456789ab /etc/b c=0123456789ab ports=0123456789ab"
+	fake := &enginetest.Fake{
+		States: []enginetest.State{{Labels: map[string]string{topology.LabelInputs: inputs}}},
+		Files:  map[string]string{"/etc/a": "a", "/etc/b c": "b", topology.ValidationAnswersPath: `["invalid"]`},
+	}
+	answers, err := Validate(t.Context(), fake.Client(), "template", rabbitmq.Request{})
+	require.NoError(t, err)
+	assert.Equal(t, []string{"invalid"}, answers)
+	assert.Equal(t, []string{"created"}, fake.Started)
+	assert.Equal(t, fake.Started, fake.Removed)
+
+	delete(fake.Files, "/etc/b c")
+	_, err = Validate(t.Context(), fake.Client(), "template")
+	assert.ErrorContains(t, err, "reading /etc/b c from template")
+}
+
+func TestValidateKeepsTheLogOutOfTheErrorMessage(t *testing.T) {
+	fake := &enginetest.Fake{Run: func([]string) (string, int) { return "invalid password s3cret", 1 }}
+	_, err := Validate(t.Context(), fake.Client(), "warren-template")
+	var settingsErr *SettingsError
+	require.ErrorAs(t, err, &settingsErr)
+	assert.Equal(t, "invalid password s3cret", settingsErr.Log)
+	assert.NotContains(t, err.Error(), "s3cret")
+	assert.Equal(t, []string{"created"}, fake.Removed)
+}

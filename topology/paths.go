@@ -80,7 +80,6 @@ const (
 	// exists only if there are such nodes.
 	ReachPath = TLSPath + "/reach.json"
 
-
 	// LoadBalancerPath is the mount point of the volume that HAProxy shares with the container that installs
 	// its configuration.
 	LoadBalancerPath = "/var/lib/warren"

@@ -183,7 +183,7 @@ func (s *Stack) Init(ctx context.Context) error {
 	if err := s.selectStack(ctx); !errors.Is(err, errNoStack) {
 		return err
 	}
-	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.reference); err != nil {
+	if err := s.create(ctx); err != nil {
 		return err
 	}
 	return s.selectStack(ctx)
@@ -205,7 +205,7 @@ func (s *Stack) Preview(ctx context.Context) error {
 	}
 	_, err := s.exportState(ctx)
 	if errors.Is(err, errNoStack) {
-		_, err = s.pulumi(ctx, s.workDir, nil, "stack", "init", s.reference)
+		err = s.create(ctx)
 	}
 	if err != nil {
 		return err
@@ -304,7 +304,10 @@ func (s *Stack) prepareStateAndImages(ctx context.Context) (st state, created bo
 		if _, err := s.checkNoOtherState(ctx, ""); err != nil {
 			return nil, false, err
 		}
-		return nil, true, s.create(ctx)
+		if err := s.create(ctx); err != nil {
+			return nil, false, err
+		}
+		return nil, true, s.findStack(ctx)
 	case findErr != nil:
 		return nil, false, findErr
 	}
@@ -415,10 +418,8 @@ func (s *Stack) findStack(ctx context.Context) error {
 
 // create creates the stack without resources.
 func (s *Stack) create(ctx context.Context) error {
-	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.reference); err != nil {
-		return err
-	}
-	return s.findStack(ctx)
+	_, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.reference)
+	return err
 }
 
 // checkStackFileExists returns an error if the project has no file for the stack.

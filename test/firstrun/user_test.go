@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -20,6 +19,7 @@ import (
 
 	"warren/internal/engine"
 	"warren/lab/hosts"
+	"warren/test/labtest"
 	"warren/test/livestack"
 	"warren/topology"
 )
@@ -27,12 +27,7 @@ import (
 // newLab starts one simulated host for each engine, and a registry that they share.
 func newLab(t *testing.T, name string, engines ...hosts.Docker) (*hosts.Lab, registry) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("a lab of hosts needs root")
-	}
-	lab, err := hosts.Up(t.Context(), name, netip.Prefix{}, len(engines), engines...)
-	require.NoError(t, err)
-	livestack.CleanUp(t, func() { assert.NoError(t, lab.Down(context.WithoutCancel(t.Context()))) })
+	lab := labtest.Start(t, name, len(engines), engines...)
 	return lab, startRegistry(t, lab)
 }
 

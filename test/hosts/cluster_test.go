@@ -6,8 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
-	"os"
 	"slices"
 	"testing"
 	"time"
@@ -22,6 +20,7 @@ import (
 	"warren/lab/hosts"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
+	"warren/test/labtest"
 	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
@@ -42,12 +41,7 @@ const (
 // reached over SSH.
 func newLab(t *testing.T, name string, count int) (*hosts.Lab, []topology.Host) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("a lab of hosts needs root")
-	}
-	l, err := hosts.Up(t.Context(), name, netip.Prefix{}, count)
-	require.NoError(t, err)
-	livestack.CleanUp(t, func() { assert.NoError(t, l.Down(context.WithoutCancel(t.Context()))) })
+	l := labtest.Start(t, name, count)
 	require.NoError(t, l.Load(t.Context(), topology.LocalImage, topology.LocalHAProxyImage))
 	hosts := make([]topology.Host, len(l.Hosts))
 	for i, h := range l.Hosts {

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"maps"
 	mathrand "math/rand/v2"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -29,9 +28,9 @@ import (
 
 	"warren/internal/engine"
 	"warren/internal/wait"
-	"warren/lab/hosts"
 	"warren/operate/backup"
 	"warren/operate/cluster"
+	"warren/test/labtest"
 	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
@@ -704,12 +703,7 @@ func TestBackupsOfFiveNodes(t *testing.T) {
 
 //cluster:long
 func TestBackupsMoveToOtherHosts(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("a lab of hosts needs root")
-	}
-	lab, err := hosts.Up(t.Context(), "bkp", netip.Prefix{}, 6)
-	require.NoError(t, err)
-	livestack.CleanUp(t, func() { assert.NoError(t, lab.Down(context.WithoutCancel(t.Context()))) })
+	lab := labtest.Start(t, "bkp", 6)
 	var flags []string
 	for _, h := range lab.Hosts {
 		flags = append(flags, "--host", h.Engine+"="+h.Address.String())

@@ -3,8 +3,6 @@
 package install
 
 import (
-	"context"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/lab/hosts"
-	"warren/test/livestack"
+	"warren/test/labtest"
 	"warren/topology"
 )
 
@@ -27,12 +25,7 @@ type placementLab struct {
 }
 
 func newPlacementLab(t *testing.T, name string, machines int) placementLab {
-	if os.Geteuid() != 0 {
-		t.Skip("a lab of hosts needs root")
-	}
-	lab, err := hosts.Up(t.Context(), name, netip.Prefix{}, machines)
-	require.NoError(t, err)
-	livestack.CleanUp(t, func() { assert.NoError(t, lab.Down(context.WithoutCancel(t.Context()))) })
+	lab := labtest.Start(t, name, machines)
 	require.NoError(t, lab.Load(t.Context(), topology.LocalImage, topology.LocalHAProxyImage))
 	return placementLab{lab, t}
 }

@@ -3,8 +3,6 @@
 package install
 
 import (
-	"context"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,21 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/engine"
-	"warren/lab/hosts"
-	"warren/test/livestack"
+	"warren/test/labtest"
 	"warren/topology"
 )
-
-// startLab starts simulated hosts, which are removed when the test ends.
-func startLab(t *testing.T, name string, count int) *hosts.Lab {
-	if os.Geteuid() != 0 {
-		t.Skip("a lab of hosts needs root")
-	}
-	lab, err := hosts.Up(t.Context(), name, netip.Prefix{}, count)
-	require.NoError(t, err)
-	livestack.CleanUp(t, func() { assert.NoError(t, lab.Down(context.WithoutCancel(t.Context()))) })
-	return lab
-}
 
 // startTimes maps the ID of each of the stack's containers to the time at which it last started.
 func (s *backupFixture) startTimes() map[string]string {
@@ -89,7 +75,7 @@ func (s *backupFixture) requireDown() {
 
 //cluster:long
 func TestADamagedOrLostStateIsRepaired(t *testing.T) {
-	otherEngine := "DOCKER_HOST=" + startLab(t, "sta", 1).Hosts[0].Engine
+	otherEngine := "DOCKER_HOST=" + labtest.Start(t, "sta", 1).Hosts[0].Engine
 	s := newBackupFixture(t, 3)
 	set := func(key, value string) { s.run("warren", "pulumi", "config", "set", "warren:"+key, value) }
 	setPassword := func() {
@@ -165,7 +151,7 @@ func TestADamagedOrLostStateIsRepaired(t *testing.T) {
 //cluster:long
 func TestTheStateOfAStackOnHostsIsRepaired(t *testing.T) {
 	var flags []string
-	for _, h := range startLab(t, "sth", 3).Hosts {
+	for _, h := range labtest.Start(t, "sth", 3).Hosts {
 		flags = append(flags, "--host", h.Engine+"="+h.Address.String())
 	}
 	s := newBackupFixture(t, 3, flags...) // Passing --host also enables TLS.

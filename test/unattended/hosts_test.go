@@ -3,11 +3,9 @@
 package unattended
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -23,6 +21,7 @@ import (
 	"warren/operate/doctor"
 	"warren/operate/maintenance"
 	"warren/operate/prometheus"
+	"warren/test/labtest"
 	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
@@ -40,10 +39,7 @@ type site struct {
 func newSite(t *testing.T, name string, tls topology.TLS) site {
 	t.Helper()
 	s := site{disks: []disk{newDisk(t), newDisk(t), newDisk(t)}}
-	var err error
-	s.lab, err = hosts.Up(t.Context(), name, netip.Prefix{}, len(s.disks))
-	require.NoError(t, err)
-	livestack.CleanUp(t, func() { assert.NoError(t, s.lab.Down(context.WithoutCancel(t.Context()))) })
+	s.lab = labtest.Start(t, name, len(s.disks))
 	require.NoError(t, s.lab.Load(t.Context(), topology.LocalImage, topology.LocalHAProxyImage,
 		topology.LocalPrometheusImage, topology.LocalAlertmanagerImage))
 	var configuredHosts []topology.Host

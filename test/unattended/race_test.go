@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,6 +23,7 @@ import (
 	"warren/internal/peer"
 	"warren/lab/hosts"
 	"warren/operate/cluster"
+	"warren/test/labtest"
 	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
@@ -105,12 +105,7 @@ type raceSite struct {
 
 func newRaceSite(t *testing.T) raceSite {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("simulating hosts needs root")
-	}
-	lab, err := hosts.Up(t.Context(), "race", netip.Prefix{}, 3)
-	require.NoError(t, err)
-	livestack.CleanUp(t, func() { assert.NoError(t, lab.Down(context.WithoutCancel(t.Context()))) })
+	lab := labtest.Start(t, "race", 3)
 	require.NoError(t, lab.Load(t.Context(), topology.LocalImage, topology.LocalHAProxyImage))
 	var configured []topology.Host
 	for _, h := range lab.Hosts {

@@ -4,7 +4,6 @@ package fault
 
 import (
 	"context"
-	"net/netip"
 	"os"
 	"testing"
 	"time"
@@ -16,6 +15,7 @@ import (
 
 	"warren/lab/hosts"
 	"warren/operate/cluster"
+	"warren/test/labtest"
 	"warren/test/livestack"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -30,9 +30,7 @@ func bareHosts(t *testing.T, labName string) (*hosts.Lab, *cluster.Cluster) {
 		t.Skip("simulating hosts needs root")
 	}
 	livestack.InstallLab(t)
-	l, err := hosts.Up(t.Context(), labName, netip.Prefix{}, 3)
-	require.NoError(t, err)
-	livestack.CleanUp(t, func() { assert.NoError(t, l.Down(context.WithoutCancel(t.Context()))) })
+	l := labtest.Start(t, labName, 3)
 	require.NoError(t, l.Load(t.Context(), topology.NetworkToolsImage))
 	var hosts []topology.Host
 	for i, h := range l.Hosts {

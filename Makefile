@@ -9,7 +9,7 @@
 
 # A typo must not affect the wrong stack. Variables are therefore accepted only on the command line, and
 # unknown targets and variables are rejected before anything runs.
-VARIABLES := STACK LOST YES UPGRADE HOURS SEED FORCE MODULE BUDGET SHARD RERUN
+VARIABLES := STACK LOST YES UPGRADE HOURS SEED FORCE MODULE BUDGET SHARD SINCE
 GOALS := $(shell sed -n 's/^\.PHONY: //p' $(firstword $(MAKEFILE_LIST)))
 given = $(strip $(foreach name,$2,$(if $(filter $1,$(firstword $(origin $(name)))),$(name))))
 ifneq ($(filter-out $(GOALS),$(MAKECMDGOALS)),)
@@ -18,7 +18,7 @@ endif
 ifneq ($(filter-out $(VARIABLES),$(call given,command,$(.VARIABLES))),)
 $(error unknown variable $(filter-out $(VARIABLES),$(call given,command,$(.VARIABLES))). The supported variables are $(VARIABLES))
 endif
-INHERITED := $(call given,environment,STACK LOST YES UPGRADE BUDGET SHARD RERUN)
+INHERITED := $(call given,environment,STACK LOST YES UPGRADE BUDGET SHARD SINCE)
 ifneq ($(and $(INHERITED),$(filter up down verify soak bench test-faults long-suite,$(MAKECMDGOALS))),)
 $(error $(INHERITED) is set in the environment. Unset it, or pass it on the make command line)
 endif
@@ -156,7 +156,7 @@ vet-macos: ## check that all code and tests also compile for macOS
 	@GOOS=darwin go -C clients vet -tags cluster ./...
 
 .PHONY: unit-strict
-unit-strict: tools tools ## run the unit tests in full, including those that need root or another program
+unit-strict: tools ## run the unit tests in full, including those that need root or another program
 	$(call heading,All unit tests)
 	@WARREN_TEST_STRICT=1 go test -vet=off ./...
 	@go -C clients test -vet=off ./...
@@ -180,9 +180,9 @@ model-tests: ## run many random schedules against the models of the planner and 
 		exit $$status
 
 .PHONY: long-suite
-long-suite: test-images ## run the cluster tests that have not passed on this code; accepts BUDGET, SHARD and RERUN
+long-suite: test-images ## run the cluster tests that have not passed on this commit; accepts BUDGET, SHARD and SINCE
 	@tools/cluster-tests --long $(if $(BUDGET),--budget $(BUDGET)) $(if $(SHARD),--shard $(SHARD)) \
-		$(call flag,RERUN,--rerun)
+		$(if $(SINCE),--since $(SINCE))
 
 .PHONY: alert-tests
 alert-tests: test-images ## check that every fault fires its alerts

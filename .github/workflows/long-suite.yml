@@ -18,7 +18,7 @@ jobs:
       - uses: ./.github/actions/setup
       - run: sudo .ci/install long-suite
       # The tests that simulate hosts or mount disks need root, and a skipped test does not count as passed.
-      - run: sudo -H env "PATH=$PATH" make long-suite RERUN=1 SHARD=${{ matrix.shard }}/8
+      - run: sudo -H env "PATH=$PATH" make long-suite SHARD=${{ matrix.shard }}/8
       - if: always()
         uses: actions/upload-artifact@v4
         with:

@@ -2,25 +2,22 @@ package main
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"warren/internal/atomicfile"
 )
 
-// Both files are committed, so that a run can be resumed on another machine. The paths are relative to the
+// resultsFile is committed, so that a run can be resumed on another machine. The path is relative to the
 // repository.
-const (
-	resultsFile = "test/results.json"
-	summaryPage = "docs/test-results.md"
-)
+const resultsFile = "test/results.json"
 
 // outcome is how a run of a test ended.
 type outcome string
@@ -36,33 +33,28 @@ type result struct {
 	Outcome outcome `json:"outcome"`
 	// Seconds is the duration of the run. For the first test of a package, it includes the compilation.
 	Seconds int `json:"seconds"`
-	// Commit is the commit that was checked out. It ends in "-dirty" if there were uncommitted changes.
+	// Commit is the abbreviated hash of the commit that was tested.
 	Commit string `json:"commit"`
-	// Fingerprint identifies the code that was tested. See fingerprints.
-	Fingerprint string `json:"fingerprint"`
 
+	// isCurrent is true if the result is from this run, or from a commit that --since accepts.
+	isCurrent bool
 	// logExcerpt contains the lines that are shown if the test has not passed. It is not saved.
 	logExcerpt []string
 }
 
 func (r result) duration() time.Duration { return time.Duration(r.Seconds) * time.Second }
 
-// record contains the results of the long suite, and determines which of them apply to the current code.
+// record contains the results of the long suite.
 type record struct {
 	root string
-	// results and fingerprints are keyed by the ID of a test. fingerprints describes the current code.
-	results      map[string]result
-	fingerprints map[string]string
+	// results is keyed by the ID of a test.
+	results map[string]result
 }
 
-// loadRecord reads the results of earlier runs, if there are any.
-func loadRecord(ctx context.Context, root string, tests []clusterTest) (*record, error) {
-	current, err := fingerprints(ctx, root, tests)
-	if err != nil {
-		return nil, err
-	}
-	r := &record{root: root, results: map[string]result{}, fingerprints: current}
-
+// loadRecord reads the results of earlier runs, if there are any. None of them is current until acceptSince
+// is called.
+func loadRecord(root string) (*record, error) {
+	r := &record{root: root, results: map[string]result{}}
 	text, err := os.ReadFile(filepath.Join(root, resultsFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
@@ -76,59 +68,34 @@ func loadRecord(ctx context.Context, root string, tests []clusterTest) (*record,
 	return r, nil
 }
 
-// fingerprints returns a digest for each test. The digest changes when the product changes, or when the file
-// that declares the test changes. Changes to the documentation and to other test code do not affect it.
-func fingerprints(ctx context.Context, root string, tests []clusterTest) (map[string]string, error) {
-	files, err := listFiles(ctx, root)
+// acceptSince marks a result as current if it was recorded on the given git revision, or on a commit that
+// leads from that revision to HEAD.
+func (r *record) acceptSince(ctx context.Context, revision string) error {
+	first, err := git(ctx, r.root, "rev-parse", "--verify", revision+"^{commit}")
 	if err != nil {
-		return nil, err
+		return fmt.Errorf("--since %s is not a commit: %w", revision, err)
 	}
-	product := sha256.New()
-	for _, file := range files {
-		if !isProductFile(file) {
-			continue
-		}
-		contents, err := os.ReadFile(filepath.Join(root, file))
-		if err != nil {
-			return nil, err
-		}
-		fmt.Fprintf(product, "%q %x\n", file, sha256.Sum256(contents))
+	later, err := git(ctx, r.root, "rev-list", "--ancestry-path", first+"..HEAD")
+	if err != nil {
+		return err
 	}
-
-	digests := map[string]string{}
-	for _, test := range tests {
-		source, err := os.ReadFile(filepath.Join(root, test.file))
-		if err != nil {
-			return nil, err
-		}
-		digest := sha256.Sum256(append(product.Sum(nil), source...))
-		digests[test.id()] = fmt.Sprintf("%x", digest[:8])
+	accepted := append(strings.Fields(later), first)
+	for id, last := range r.results {
+		last.isCurrent = slices.ContainsFunc(accepted, func(commit string) bool {
+			return last.Commit != "" && strings.HasPrefix(commit, last.Commit)
+		})
+		r.results[id] = last
 	}
-	return digests, nil
+	return nil
 }
 
-// isProductFile reports whether a file is part of what the tests examine. That excludes the
-// documentation, the tests and benchmarks themselves, and the CI scripts.
-func isProductFile(file string) bool {
-	isDocumentation := strings.HasSuffix(file, ".md") || strings.HasPrefix(file, "docs/")
-	isTestCode := strings.HasSuffix(file, "_test.go") || strings.HasPrefix(file, "test/") ||
-		strings.Contains(file, "/testdata/") || strings.HasPrefix(file, "lab/bench/")
-	isCI := strings.HasPrefix(file, ".ci/") || strings.HasPrefix(file, ".github/")
-	return !isDocumentation && !isTestCode && !isCI
-}
-
-// isCurrent reports whether the test has a result for the current code.
-func (r *record) isCurrent(test clusterTest) bool {
-	return r.results[test.id()].Fingerprint == r.fingerprints[test.id()]
-}
-
-// hasPassed reports whether the test has passed on the current code.
+// hasPassed reports whether the test has a current result, and that result is a pass.
 func (r *record) hasPassed(test clusterTest) bool {
-	return r.isCurrent(test) && r.results[test.id()].Outcome == passed
+	last := r.results[test.id()]
+	return last.isCurrent && last.Outcome == passed
 }
 
-// save writes the results of the given tests, and the page that summarizes them. The results of tests that
-// no longer exist are dropped.
+// save writes the results of the given tests. The results of tests that no longer exist are dropped.
 func (r *record) save(tests []clusterTest) error {
 	results := map[string]result{}
 	for _, test := range tests {
@@ -140,53 +107,18 @@ func (r *record) save(tests []clusterTest) error {
 	if err != nil {
 		return err
 	}
-	if err := replaceFile(filepath.Join(r.root, resultsFile), string(text)+"\n"); err != nil {
-		return err
-	}
-	return replaceFile(filepath.Join(r.root, summaryPage), r.summary(tests))
+	return atomicfile.Write(filepath.Join(r.root, resultsFile), append(text, '\n'), 0o644)
 }
 
-// replaceFile writes a file atomically, so that killing the runner cannot destroy the results of many hours.
-func replaceFile(name, contents string) error {
-	return atomicfile.Write(name, []byte(contents), 0o644)
-}
-
-const summaryHeader = `# Test results
-
-<!-- Generated by tools/cluster-tests --long, from test/results.json. -->
-
-This page shows the most recent result of each test that runs on a real cluster. ` + "`make test-faults`" + `
-updates it; see [The long suite](../CONTRIBUTING.md#the-long-suite). A result is marked as outdated if the
-product or the test has changed since the test ran. The tests in the short tier also run in
-` + "`make test-integration`" + `, which does not record its results here.
-
-When this page was generated, **%d of %d tests had passed on the current code**. The durations add up to %s.
-
-| Test | Tier | Result | Duration | Commit |
-|---|---|---|---|---|
-`
-
-// summary renders the results of the given tests as a Markdown page.
-func (r *record) summary(tests []clusterTest) string {
-	var rows strings.Builder
-	var total time.Duration
-	passedCount := 0
-	for _, test := range tests {
-		last, hasRun := r.results[test.id()]
-		if !hasRun {
-			fmt.Fprintf(&rows, "| `%s` | %s | not run | | |\n", test.id(), test.tier)
-			continue
-		}
-		status := string(last.Outcome)
-		if !r.isCurrent(test) {
-			status += ", outdated"
-		}
-		if r.hasPassed(test) {
-			passedCount++
-		}
-		total += last.duration()
-		fmt.Fprintf(&rows, "| `%s` | %s | %s | %s | %s |\n", test.id(), test.tier, status, last.duration(),
-			last.Commit)
+// checkedOutCommit returns the abbreviated hash of HEAD. It returns an error if any file except the results
+// differs from that commit, because a result would then be recorded for code that was not tested.
+func checkedOutCommit(ctx context.Context, root string) (string, error) {
+	changes, err := git(ctx, root, "status", "--porcelain", "--", ".", ":!"+resultsFile)
+	if err != nil {
+		return "", err
 	}
-	return fmt.Sprintf(summaryHeader, passedCount, len(tests), total) + rows.String()
+	if changes != "" {
+		return "", fmt.Errorf("the long suite records results by commit, so commit these changes first:\n%s", changes)
+	}
+	return git(ctx, root, "rev-parse", "--short=8", "HEAD")
 }

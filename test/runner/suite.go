@@ -7,13 +7,13 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
+
+	"github.com/gofrs/flock"
 
 	"warren/internal/english"
 	"warren/internal/progress"
@@ -22,6 +22,9 @@ import (
 // defaultWorkers is the default for --workers. Each test has a stack to itself, and two stacks saturate two
 // cores.
 const defaultWorkers = 2
+
+// lockFile is locked during a run. It is relative to the repository.
+const lockFile = ".warren/cluster-tests.lock"
 
 // suiteOptions contains the flags of a run of the short tier or of the long suite.
 type suiteOptions struct {
@@ -34,8 +37,8 @@ type suiteOptions struct {
 	shard, shardCount int
 	// only selects tests by their ID.
 	only *regexp.Regexp
-	// rerun also selects the tests that have already passed on the current code.
-	rerun bool
+	// since is the oldest git revision on which a recorded pass still counts in the long suite.
+	since string
 	// workers is the number of tests that run at the same time.
 	workers int
 }
@@ -45,7 +48,8 @@ func parseSuiteOptions(args []string) (suiteOptions, error) {
 	flags := flag.NewFlagSet("tools/cluster-tests", flag.ContinueOnError)
 	flags.BoolVar(&options.long, "long", false, "run the long suite instead of the short tier")
 	flags.DurationVar(&options.budget, "budget", 0, "start only the tests that should finish within this time")
-	flags.BoolVar(&options.rerun, "rerun", false, "also run the tests that have passed on the current code")
+	flags.StringVar(&options.since, "since", "HEAD",
+		"with --long, skip the tests that have passed on this `COMMIT` or on a later commit")
 	flags.IntVar(&options.workers, "workers", defaultWorkers, "run this many tests at the same time")
 	flags.Func("only", "run only the tests whose package or name matches this `REGEXP`",
 		func(text string) error {
@@ -69,8 +73,6 @@ func parseSuiteOptions(args []string) (suiteOptions, error) {
 	if options.workers < 1 {
 		return suiteOptions{}, errors.New("--workers must be at least 1")
 	}
-	// The results of the long suite never excuse a test from a run of the short tier.
-	options.rerun = options.rerun || !options.long
 	return options, nil
 }
 
@@ -79,7 +81,8 @@ func parseSuiteOptions(args []string) (suiteOptions, error) {
 type suite struct {
 	suiteOptions
 	// tests contains all tests of the long suite, including those that the options do not select.
-	tests  []clusterTest
+	tests []clusterTest
+	// commit is the commit that the long suite is testing.
 	commit string
 	report progress.Func
 	// runTest runs one test with additional environment variables. deploySharedStack returns the environment
@@ -102,20 +105,17 @@ func runSuite(ctx context.Context, tests []clusterTest, args []string) error {
 	tests = slices.DeleteFunc(slices.Clone(tests), func(t clusterTest) bool { return t.tier == tierManual })
 
 	// Two runs in one repository would overwrite each other's results and logs.
-	lock, err := os.Open(filepath.Dir(resultsFile))
+	lock := flock.New(lockFile)
+	isLocked, err := lock.TryLock()
 	if err != nil {
 		return err
+	}
+	if !isLocked {
+		return errors.New("the cluster tests are already running in this repository")
 	}
 	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return fmt.Errorf("the cluster tests are already running in this repository: %w", err)
-	}
 
-	record, err := loadRecord(ctx, ".", tests)
-	if err != nil {
-		return err
-	}
-	commit, err := git(ctx, ".", "describe", "--always", "--dirty", "--exclude=*")
+	record, err := loadRecord(".")
 	if err != nil {
 		return err
 	}
@@ -126,14 +126,25 @@ func runSuite(ctx context.Context, tests []clusterTest, args []string) error {
 	defer os.RemoveAll(processes.binaryDir)
 
 	s := &suite{
-		suiteOptions: options, tests: tests, commit: commit, record: record, report: progress.To(os.Stdout),
+		suiteOptions: options, tests: tests, record: record, report: progress.To(os.Stdout),
 		runTest: processes.run, deploySharedStack: deploySharedStack,
 	}
 	return s.run(ctx)
 }
 
-// run runs the pending tests. It returns an error unless every selected test has passed on the current code.
+// run runs the pending tests. It returns an error unless every selected test has passed.
 func (s *suite) run(ctx context.Context) error {
+	// The results of the long suite never excuse a test from a run of the short tier.
+	if s.long {
+		if err := s.record.acceptSince(ctx, s.since); err != nil {
+			return err
+		}
+		commit, err := checkedOutCommit(ctx, s.record.root)
+		if err != nil {
+			return err
+		}
+		s.commit = commit
+	}
 	s.started = time.Now()
 	selected := s.selectTests()
 	if len(selected) == 0 {
@@ -197,13 +208,6 @@ func (s *suite) pendingTests(selected []clusterTest) []clusterTest {
 	})
 	var standalone, shared []clusterTest
 	for _, test := range slowestFirst {
-		if s.rerun {
-			// Mark the result as outdated, so that the test does not count as passed unless it runs again.
-			if last, ok := s.record.results[test.id()]; ok {
-				last.Fingerprint = ""
-				s.record.results[test.id()] = last
-			}
-		}
 		switch {
 		case s.record.hasPassed(test):
 		case test.usesSharedStack:
@@ -275,9 +279,6 @@ func (s *suite) runOnSharedStack(
 }
 
 func (s *suite) runAndRecord(ctx context.Context, test clusterTest, env []string) (outcome, error) {
-	if err := s.checkUnchanged(ctx, test); err != nil {
-		return "", err
-	}
 	s.report.Printf("started  %s", test.id())
 	start := time.Now()
 	result, err := s.runTest(ctx, test, env)
@@ -289,14 +290,13 @@ func (s *suite) runAndRecord(ctx context.Context, test clusterTest, env []string
 	}
 	result.Seconds = int(time.Since(start).Seconds())
 	result.Commit = s.commit
-	result.Fingerprint = s.record.fingerprints[test.id()]
-
-	if err := s.checkUnchanged(ctx, test); err != nil {
-		return "", err
-	}
+	result.isCurrent = true
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if err := s.checkUnchanged(ctx); err != nil {
+		return "", fmt.Errorf("the result of %s is not recorded: %w", test.id(), err)
+	}
 	s.report.Printf("%-8s %s after %s", result.Outcome, test.id(), result.duration())
 	for _, line := range result.logExcerpt {
 		s.report.Printf("    %.300s", strings.ReplaceAll(line, "\t", "  "))
@@ -307,16 +307,16 @@ func (s *suite) runAndRecord(ctx context.Context, test clusterTest, env []string
 
 // checkUnchanged returns an error if the code has been edited since the long suite started. Tests are
 // compiled from the working tree, so their results would be recorded for the wrong code.
-func (s *suite) checkUnchanged(ctx context.Context, test clusterTest) error {
+func (s *suite) checkUnchanged(ctx context.Context) error {
 	if !s.long {
 		return nil
 	}
-	now, err := fingerprints(ctx, s.record.root, []clusterTest{test})
+	commit, err := checkedOutCommit(ctx, s.record.root)
 	if err != nil {
 		return err
 	}
-	if now[test.id()] != s.record.fingerprints[test.id()] {
-		return fmt.Errorf("the result of %s is not recorded, because the code changed during the run", test.id())
+	if commit != s.commit {
+		return fmt.Errorf("the checkout changed from %s to %s during the run", s.commit, commit)
 	}
 	return nil
 }
@@ -330,15 +330,15 @@ func (s *suite) save() error {
 	return s.record.save(s.tests)
 }
 
-// checkAllPassed returns an error that lists the tests that have failed or were skipped on the current code,
-// and counts the tests that have not run.
+// checkAllPassed returns an error that lists the tests that have failed or were skipped, and counts the
+// tests that have not run.
 func (s *suite) checkAllPassed(tests []clusterTest) error {
 	var problems []string
 	notRun := 0
 	for _, test := range tests {
 		switch {
 		case s.record.hasPassed(test):
-		case s.record.isCurrent(test):
+		case s.record.results[test.id()].isCurrent:
 			problems = append(problems,
 				fmt.Sprintf("%s %s: see %s", test.id(), s.record.results[test.id()].Outcome, logFile(test)))
 		default:
@@ -347,12 +347,11 @@ func (s *suite) checkAllPassed(tests []clusterTest) error {
 	}
 	if notRun > 0 {
 		problems = append(problems,
-			english.Plural(notRun, "test")+" did not run. The long suite continues with them if you run it "+
-				"again without --rerun")
+			english.Plural(notRun, "test")+" did not run. The long suite continues with them if you run it again")
 	}
 	if len(problems) > 0 {
 		return errors.New("not all tests have passed:\n  " + strings.Join(problems, "\n  "))
 	}
-	s.report.Printf("All selected tests have passed on the current code.")
+	s.report.Printf("All selected tests have passed.")
 	return nil
 }

@@ -36,13 +36,26 @@ func newFakeRepository(t *testing.T) *fakeRepository {
 	r := &fakeRepository{t: t, root: t.TempDir(), tests: slices.Clone(sampleTests), stackOf: map[string]string{}}
 	_, err := git(t.Context(), r.root, "init", "--quiet")
 	require.NoError(t, err)
-	for _, file := range []string{"infra/up.go", "docs/diagram.png", "test/helper.go"} {
+	for _, file := range []string{"infra/up.go", "test/helper.go"} {
 		r.write(file, "first version")
 	}
 	for _, test := range sampleTests {
 		r.write(test.file, "first version")
 	}
+	r.commit()
 	return r
+}
+
+// commit commits all files, and returns the hash of the commit.
+func (r *fakeRepository) commit() string {
+	_, err := git(r.t.Context(), r.root, "add", ".")
+	require.NoError(r.t, err)
+	_, err = git(r.t.Context(), r.root, "-c", "user.name=Test", "-c", "user.email=test@example.com",
+		"commit", "--quiet", "--allow-empty", "--no-gpg-sign", "--no-verify", "--message", "A change")
+	require.NoError(r.t, err)
+	hash, err := checkedOutCommit(r.t.Context(), r.root)
+	require.NoError(r.t, err)
+	return hash
 }
 
 func (r *fakeRepository) write(file, contents string) {
@@ -60,12 +73,12 @@ func (r *fakeRepository) runSuite(ctx context.Context, args ...string) ([]string
 func (r *fakeRepository) run(ctx context.Context, args ...string) ([]string, error) {
 	options, err := parseSuiteOptions(args)
 	require.NoError(r.t, err)
-	record, err := loadRecord(ctx, r.root, r.tests)
+	record, err := loadRecord(r.root)
 	require.NoError(r.t, err)
 
 	var mu sync.Mutex
 	var started []string
-	s := &suite{suiteOptions: options, tests: r.tests, commit: "abc1234", record: record}
+	s := &suite{suiteOptions: options, tests: r.tests, record: record}
 	var deployed, removed atomic.Int32
 	s.deploySharedStack = func(context.Context) ([]string, func() error, error) {
 		remove := func() error {
@@ -106,30 +119,46 @@ func TestASecondRunContinuesWithTheTestsThatHaveNotPassed(t *testing.T) {
 	started, err = r.runSuite(t.Context())
 	require.NoError(t, err)
 	assert.ElementsMatch(t, []string{"TestUp", "TestKill"}, started)
-
-	page, err := os.ReadFile(filepath.Join(r.root, summaryPage))
-	require.NoError(t, err)
-	assert.Contains(t, string(page), "4 of 4 tests had passed")
-	assert.Contains(t, string(page), "| `infra/TestScale` | long | passed | 0s | abc1234 |")
 }
 
-func TestWhichChangesInvalidateAResult(t *testing.T) {
-	for file, want := range map[string][]string{
-		"docs/diagram.png": nil,
-		"test/helper.go":   nil,
-		"infra/up_test.go": {"TestUp", "TestScale"},
-		"infra/up.go":      {"TestUp", "TestScale", "TestKill", "TestPublish"},
-		"infra/new.go":     {"TestUp", "TestScale", "TestKill", "TestPublish"},
-	} {
-		r := newFakeRepository(t)
-		_, err := r.runSuite(t.Context())
-		require.NoError(t, err)
+func TestAPassCountsOnlySinceTheGivenCommit(t *testing.T) {
+	r := newFakeRepository(t)
+	first := r.commit()
+	_, err := r.runSuite(t.Context())
+	require.NoError(t, err)
 
-		r.write(file, "second version")
-		started, err := r.runSuite(t.Context())
-		require.NoError(t, err)
-		assert.ElementsMatch(t, want, started, "after a change to %s", file)
-	}
+	fix := r.commit()
+	started, err := r.runSuite(t.Context(), "--only", "TestUp")
+	require.NoError(t, err)
+	assert.Equal(t, []string{"TestUp"}, started, "by default, only a pass on HEAD counts")
+	record, err := loadRecord(r.root)
+	require.NoError(t, err)
+	assert.Equal(t, fix, record.results["infra/TestUp"].Commit)
+	assert.Equal(t, first, record.results["infra/TestScale"].Commit)
+
+	r.commit()
+	started, err = r.runSuite(t.Context(), "--since", first)
+	require.NoError(t, err)
+	assert.Empty(t, started)
+
+	started, err = r.runSuite(t.Context(), "--since", fix)
+	require.NoError(t, err)
+	assert.ElementsMatch(t, []string{"TestScale", "TestKill", "TestPublish"}, started)
+
+	_, err = r.runSuite(t.Context(), "--since", "misspelled")
+	assert.ErrorContains(t, err, "is not a commit")
+}
+
+func TestOnlyTheLongSuiteRefusesUncommittedChanges(t *testing.T) {
+	r := newFakeRepository(t)
+	r.write("infra/new.go", "first version")
+
+	started, err := r.runSuite(t.Context())
+	assert.Empty(t, started)
+	assert.ErrorContains(t, err, "infra/new.go")
+
+	_, err = r.run(t.Context())
+	assert.NoError(t, err)
 }
 
 func TestTheBudgetLimitsWhichTestsStart(t *testing.T) {
@@ -144,7 +173,8 @@ func TestTheBudgetLimitsWhichTestsStart(t *testing.T) {
 		assert.ErrorContains(t, err, "2 tests did not run")
 
 		// Now TestUp is known to take an hour. It does not fit, and its earlier pass must not count.
-		started, err = r.runSuite(t.Context(), "--budget", "30m", "--rerun", "--only", "TestUp")
+		r.commit()
+		started, err = r.runSuite(t.Context(), "--budget", "30m", "--only", "TestUp")
 		assert.Empty(t, started)
 		assert.ErrorContains(t, err, "1 test did not run")
 	})
@@ -191,7 +221,8 @@ func TestShardsCoverEveryTestOnce(t *testing.T) {
 	r := newFakeRepository(t)
 	var all []string
 	for _, shard := range []string{"1/3", "2/3", "3/3"} {
-		started, err := r.runSuite(t.Context(), "--rerun", "--shard", shard)
+		r.commit()
+		started, err := r.runSuite(t.Context(), "--shard", shard)
 		require.NoError(t, err)
 		all = append(all, started...)
 	}
@@ -213,10 +244,10 @@ func TestAnInterruptedTestHasNoResult(t *testing.T) {
 
 func TestAResultIsDiscardedIfTheCodeChangesDuringTheRun(t *testing.T) {
 	r := newFakeRepository(t)
-	r.onRun = func(clusterTest) { r.write("infra/up.go", "second version") }
+	r.onRun = func(clusterTest) { r.commit() }
 
 	_, err := r.runSuite(t.Context(), "--only", "TestUp")
-	assert.ErrorContains(t, err, "the code changed during the run")
+	assert.ErrorContains(t, err, "the result of infra/TestUp is not recorded")
 	assert.ErrorContains(t, err, "1 test did not run")
 }
 

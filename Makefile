@@ -35,7 +35,9 @@ flag = $(if $(filter-out 0 false no off,$($1)),$2)
 JOURNEY_IMAGES := rabbitmq:4.3 haproxy:3.2 nettools:2
 INTEGRATION_IMAGES := $(JOURNEY_IMAGES) rabbitmq:3.10 rabbitmq:4.0 prometheus:3.5 alertmanager:0.33 engine:newest
 ALL_IMAGES := $(INTEGRATION_IMAGES) disktools:3 clocktools:1 keepalived:2.3 celery:5.5
-STACK_FILE := Pulumi.$(notdir $(or $(STACK),dev)).yaml
+# The early checks read STACK_FILE, so that a problem is reported before the first, slow compilation. Only the warren
+# command knows which stack is selected. Once it has been built, STACK_FILE is therefore empty unless STACK is given.
+STACK_FILE := $(patsubst %,Pulumi.%.yaml,$(notdir $(or $(STACK),$(if $(wildcard bin/warren),,dev))))
 heading = @printf '\n== %s\n' '$1'
 SHELL := $(if $(SUDO_UID),tools/sudo-shell,bash)
 # The make that comes with macOS ignores .SHELLFLAGS, so a recipe that relies on -e also sets it itself.
@@ -59,7 +61,7 @@ prerequisites:
 # images needs root, which the user should find out at once.
 .PHONY: stack-images
 stack-images:
-	@set -e; for image in $$(sed -n 's|^[^#]*: warren/\([^ ]*\).*|\1|p' $(STACK_FILE) 2>/dev/null); do \
+	@set -e; for image in $$(sed -n 's|^[^#]*: warren/\([^ ]*\).*|\1|p' '$(STACK_FILE)' 2>/dev/null); do \
 		docker image inspect "warren/$$image" >/dev/null 2>&1 || images/build "$$image"; \
 	done
 

@@ -1,6 +1,9 @@
 package tempnode
 
 import (
+	"io"
+	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -17,15 +20,18 @@ func TestValidateCopiesTheTemplateAndRemovesTheCopy(t *testing.T) {
 		States: []enginetest.State{{Labels: map[string]string{topology.LabelInputs: inputs}}},
 		Files:  map[string]string{"/etc/a": "a", "/etc/b c": "b", topology.ValidationAnswersPath: `["invalid"]`},
 	}
+	var uploaded strings.Builder
+	fake.Handlers = map[string]http.HandlerFunc{
+		"PUT /containers/created/archive": func(_ http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(&uploaded, r.Body)
+		},
+	}
 	answers, err := Validate(t.Context(), fake.Client(), "template", rabbitmq.Request{})
 	require.NoError(t, err)
 	assert.Equal(t, []string{"invalid"}, answers)
 	assert.Equal(t, []string{"created"}, fake.Started)
 	assert.Equal(t, fake.Started, fake.Removed)
-
-	delete(fake.Files, "/etc/b c")
-	_, err = Validate(t.Context(), fake.Client(), "template")
-	assert.ErrorContains(t, err, "reading /etc/b c from template")
+	assert.Regexp(t, `(?s)etc/a\x00.*etc/b c\x00`, uploaded.String(), "the copy must get the template's files")
 }
 
 func TestValidateKeepsTheLogOutOfTheErrorMessage(t *testing.T) {

@@ -35,9 +35,10 @@ flag = $(if $(filter-out 0 false no off,$($1)),$2)
 JOURNEY_IMAGES := rabbitmq:4.3 haproxy:3.2 nettools:2
 INTEGRATION_IMAGES := $(JOURNEY_IMAGES) rabbitmq:3.10 rabbitmq:4.0 prometheus:3.5 alertmanager:0.33 engine:newest
 ALL_IMAGES := $(INTEGRATION_IMAGES) disktools:3 clocktools:1 keepalived:2.3 celery:5.5
-# The early checks read STACK_FILE, so that a problem is reported before the first, slow compilation. Only the warren
-# command knows which stack is selected. Once it has been built, STACK_FILE is therefore empty unless STACK is given.
-STACK_FILE := $(patsubst %,Pulumi.%.yaml,$(notdir $(or $(STACK),$(if $(wildcard bin/warren),,dev))))
+# The early checks read STACK_FILE, so that a problem is reported before the slow compilation. Only the warren command
+# knows which stack is selected, so STACK_FILE is empty if the selected stack may be on other machines.
+REMOTE_STACKS := $(shell grep -Els '^ *(warren:hosts|docker:host)' Pulumi.*.yaml)
+STACK_FILE := $(patsubst %,Pulumi.%.yaml,$(notdir $(or $(STACK),$(if $(REMOTE_STACKS),,dev))))
 heading = @printf '\n== %s\n' '$1'
 SHELL := $(if $(SUDO_UID),tools/sudo-shell,bash)
 # The make that comes with macOS ignores .SHELLFLAGS, so a recipe that relies on -e also sets it itself.

@@ -53,22 +53,6 @@ func TestMakePassesVariablesAsFlags(t *testing.T) {
 	}
 }
 
-func TestMakeAssumesDevOnlyUntilWarrenHasBeenBuilt(t *testing.T) {
-	dir := t.TempDir()
-	output, err := runShell(t, "..", "cp Makefile '"+dir+"'")
-	require.NoError(t, err, output)
-
-	for _, step := range []struct{ script, want string }{
-		{"make -n up", "STACK_FILE=Pulumi.dev.yaml "},
-		{"mkdir bin; touch bin/warren; make -n up", "STACK_FILE= "},
-		{"make -n up STACK=acme/prod", "STACK_FILE=Pulumi.prod.yaml "},
-	} {
-		output, err := runShell(t, dir, step.script)
-		require.NoError(t, err, output)
-		assert.Contains(t, output, step.want)
-	}
-}
-
 func TestGitIgnoresFilesWithSecrets(t *testing.T) {
 	files := []string{
 		"prod-outputs.json", "prod-state.json", "key.pem", "receivers.yaml", "prod.warren", "backup.key",

@@ -81,6 +81,8 @@ func TestDockerIsOnlyRequiredWhereItIsUsed(t *testing.T) {
 	output, err := p.run("make unit lint up STACK=acme/warren/prod")
 	require.NoError(t, err, output)
 	output, err = p.run("make up")
+	require.NoError(t, err, "prod may be the selected stack: %s", output)
+	output, err = p.run("make up STACK=dev")
 	require.Error(t, err)
 	assert.Contains(t, output, "no Docker engine answers")
 }

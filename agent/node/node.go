@@ -157,8 +157,9 @@ func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 		}
 		return nil
 	case backup := <-a.listenForPauseRequest(ctx):
-		a.log.Info("stopping for a backup")
-		a.stop(ctx)
+		if err := a.stopForBackup(ctx); err != nil {
+			return err
+		}
 		holdPause(backup, pauseTimeout, stop)
 		return nil
 	case <-a.exited:

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -36,6 +37,22 @@ func (a *Agent) listenForPauseRequest(ctx context.Context) <-chan net.Conn {
 		}
 	}()
 	return requests
+}
+
+// stopForBackup stops the node, and returns an error if RabbitMQ is still running after StopTimeout. The Docker
+// engine does not know about a pause, so it does not kill a shutdown that hangs. The agent must therefore exit
+// on an error, which kills the Erlang VM, fails the backup, and makes the engine restart the container.
+func (a *Agent) stopForBackup(ctx context.Context) error {
+	a.log.Info("stopping for a backup")
+	ctx, cancel := context.WithTimeout(ctx, StopTimeout)
+	defer cancel()
+	a.stop(ctx)
+	select {
+	case <-a.exited:
+		return nil
+	default:
+		return fmt.Errorf("restarting the node, because RabbitMQ did not stop for a backup within %s", StopTimeout)
+	}
 }
 
 // holdPause notifies a backup that RabbitMQ has stopped. It returns when the backup disconnects, when the

@@ -192,3 +192,21 @@ func TestInstalledFilesAreForOneAccountOnly(t *testing.T) {
 	assert.Equal(t, os.FileMode(0o400), info.Mode().Perm())
 	assert.ErrorIs(t, install(filepath.Join(dir, "none"), to, account{}), os.ErrNotExist)
 }
+
+func TestOnlyAnOutdatedFileIsInstalledAgain(t *testing.T) {
+	dir := t.TempDir()
+	from, to := filepath.Join(dir, "from"), filepath.Join(dir, "to")
+	installText := func(text string) os.FileInfo {
+		require.NoError(t, os.WriteFile(from, []byte(text), 0o600))
+		require.NoError(t, install(from, to, account{os.Getuid(), os.Getgid()}))
+		info, err := os.Stat(to)
+		require.NoError(t, err)
+		return info
+	}
+
+	first := installText("old")
+	assert.True(t, os.SameFile(first, installText("old")), "a restart must not need free disk space")
+	assert.False(t, os.SameFile(first, installText("new")))
+	require.NoError(t, os.Chmod(to, 0o644))
+	assert.Equal(t, os.FileMode(0o400), installText("new").Mode())
+}

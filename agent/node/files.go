@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -155,7 +156,7 @@ func chownTree(directory string, owner account) error {
 		if err != nil {
 			return err
 		}
-		if stat, ok := info.Sys().(*syscall.Stat_t); ok && int(stat.Uid) == owner.uid {
+		if owner.owns(info) {
 			return nil
 		}
 		return os.Lchown(path, owner.uid, owner.gid)
@@ -163,12 +164,34 @@ func chownTree(directory string, owner account) error {
 }
 
 // install copies a file and makes the copy readable only by owner. It replaces the destination atomically.
+// It writes nothing if the copy is up to date, so that the agent can start, and report a full or failing disk.
 func install(from, to string, owner account) error {
 	text, err := os.ReadFile(from)
 	if err != nil {
 		return err
 	}
-	return atomicfile.WriteOwned(to, text, 0o400, owner.uid, owner.gid)
+	if isInstalled(to, text, owner) {
+		return nil
+	}
+	return atomicfile.WriteOwned(to, text, installedMode, owner.uid, owner.gid)
+}
+
+// installedMode is the mode of the files that install writes.
+const installedMode = 0o400
+
+// isInstalled reports whether a file has the given content, and is readable only by owner.
+func isInstalled(path string, content []byte, owner account) bool {
+	info, err := os.Lstat(path)
+	if err != nil || info.Mode() != installedMode || !owner.owns(info) {
+		return false
+	}
+	existing, err := os.ReadFile(path)
+	return err == nil && bytes.Equal(existing, content)
+}
+
+func (a account) owns(file fs.FileInfo) bool {
+	stat, ok := file.Sys().(*syscall.Stat_t)
+	return ok && int(stat.Uid) == a.uid
 }
 
 // DropPrivileges re-executes this program as the rabbitmq user, with the same arguments. It only returns if

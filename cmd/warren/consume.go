@@ -105,7 +105,10 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	}{stats, elapsed}
 	// The summary is printed even after a failure, because it shows how far the consumer got.
 	printErr := c.print(out, summary, func() error { return printConsumerSummary(out, stats, elapsed) })
-	return cmp.Or(runErr, printErr)
+	if runErr != nil {
+		return runErr
+	}
+	return printErr
 }
 
 // handler returns the message handler that the flags describe. It calls stop after --count messages.

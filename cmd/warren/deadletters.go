@@ -146,7 +146,8 @@ func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cob
 		if err != nil {
 			return err
 		}
-		queueNames, err := f.queueNames(cmd, c, name == "list" && !cmd.Flags().Changed("messages"))
+		onlyCounts := name == "list" && cmd.Flag("messages").Value.String() == "false"
+		queueNames, err := f.queueNames(cmd, c, onlyCounts)
 		if err != nil {
 			return err
 		}

@@ -28,7 +28,7 @@ func printDiagnoses(out io.Writer, diagnoses []doctor.Diagnosis) error {
 	if len(consequences) > 0 {
 		text.WriteString("These should disappear once the problems above are fixed:\n")
 		for _, group := range consequences {
-			line := fmt.Sprintf("  %-22s %s", group[0].Name, group[0].Summary)
+			line := fmt.Sprintf("  %-28s %s", group[0].Name, group[0].Summary)
 			if len(group) > 1 {
 				line += fmt.Sprintf(" (and %d more)", len(group)-1)
 			}

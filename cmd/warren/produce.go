@@ -168,7 +168,16 @@ func (p *produceFlags) run(cmd *cobra.Command) error {
 
 	// The summary is printed even after a failure, because it shows what happened to each message.
 	printErr := p.print(out, summary, func() error { return printProducerSummary(out, summary) })
-	return cmp.Or(publishErr, closeErr, summary.Err(), printErr)
+	if publishErr != nil {
+		return publishErr
+	}
+	if closeErr != nil {
+		return closeErr
+	}
+	if err := summary.Err(); err != nil {
+		return err
+	}
+	return printErr
 }
 
 // serveInBackground serves HTTP on address until stop is called. It does nothing if address is empty.

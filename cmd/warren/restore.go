@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -76,7 +75,7 @@ them, or else random passwords.`,
 				return err
 			}
 			if isDefinitions && (flags.state || len(flags.queues) > 0) {
-				return fmt.Errorf("--state and --queue need one archive from `warren backup`, which %s is not",
+				return fmt.Errorf("--state and --queue need one readable archive from `warren backup`, which %s is not",
 					strings.Join(files, " "))
 			}
 			if isDefinitions {
@@ -291,7 +290,10 @@ func (o *options) recoverStack(cmd *cobra.Command, args []string, flags archiveF
 	c, err := o.open(ctx)
 	if err != nil {
 		// An unfinished restore can be the reason why the stack has no outputs.
-		return cmp.Or(target.CheckRestored(), err)
+		if restoreErr := target.CheckRestored(); restoreErr != nil {
+			return restoreErr
+		}
+		return err
 	}
 	defer c.Close()
 

@@ -3,15 +3,18 @@ package live
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/url"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
 	"warren/definitions"
+	"warren/internal/atomicfile"
 	"warren/internal/engine"
 	"warren/internal/rabbitmq"
 	"warren/internal/tempnode"
@@ -48,6 +51,13 @@ func (v Validator) Validate(
 	answers, err := v.send(ctx, requests)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
+	}
+	if settingsErr, ok := errors.AsType[*tempnode.SettingsError](err); ok {
+		// The log can quote secret settings, so it goes into a private file instead of the message.
+		logFile := filepath.Join(os.TempDir(), "warren-"+v.Stack+"-validation.log")
+		if saveErr := atomicfile.Write(logFile, []byte(settingsErr.Log), 0o600); saveErr == nil {
+			err = fmt.Errorf("%w. Its log is in %s", err, logFile)
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("validating the definitions on a temporary node: %w\nRun `warren up --stack %s` to "+

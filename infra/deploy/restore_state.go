@@ -238,20 +238,21 @@ func (s *Stack) updateOutputs(ctx context.Context) error {
 		return context.Cause(ctx)
 	}
 	if err != nil {
-		return outdatedFilesError(err.Error())
+		return outdatedOutputsError("a preview with the project's files failed: " + err.Error())
 	}
 	if changes := p.clusterChanges(); len(changes) > 0 {
 		list := strings.Join(changes, "\n  ")
-		return outdatedFilesError("`warren up` would\n  " + list + "\n" + p.diagnostics())
+		return outdatedOutputsError("the project's files do not match the cluster: `warren up` would\n  " +
+			list + "\n" + p.diagnostics())
 	}
 	return s.runOperation(ctx, "up", noPromptFlags...)
 }
 
-func outdatedFilesError(differences string) error {
-	return fmt.Errorf("the state is restored and the cluster was not changed, but the project's "+
-		"files do not match the cluster: %s\n\nIf settings, passwords or definitions have changed since the "+
+func outdatedOutputsError(reason string) error {
+	return fmt.Errorf("the state is restored and the cluster was not changed, but %s\n\n"+
+		"If settings, passwords or definitions have changed since the "+
 		"backup, do not run `warren up` yet, because it would undo those changes. Enter them again, and repeat "+
-		"this command. Until then, the stack outputs may be out of date", strings.TrimSpace(differences))
+		"this command. Until then, the stack outputs may be out of date", strings.TrimSpace(reason))
 }
 
 // clusterChanges describes the previewed steps that would change the cluster, as opposed to only its state.

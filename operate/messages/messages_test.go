@@ -92,7 +92,7 @@ func TestDiskCapacityCheck(t *testing.T) {
 	// With 100 bytes free and a disk alarm at 60, there is room for 40.
 	known := disk{Node: "rabbit@rabbit1", Free: new(int64(100)), Limit: new(int64(60))}
 	assert.NoError(t, known.checkCapacity(40))
-	assert.ErrorContains(t, known.checkCapacity(41), "rabbit1, which has 40B left")
+	assert.ErrorContains(t, known.checkCapacity(41), "rabbit1, which has 40 B left")
 	assert.ErrorContains(t, disk{Node: "rabbit@rabbit1"}.checkCapacity(0), "cannot determine")
 }
 

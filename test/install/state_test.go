@@ -125,7 +125,7 @@ func TestADamagedOrLostStateIsRepaired(t *testing.T) {
 
 	s.repairStep("an old backup and nothing else", func() {
 		s.loseWorkstation()
-		s.mustFail("files do not match the cluster", restoreState...)
+		s.mustFail("do not run `warren up` yet", restoreState...)
 		s.mustFail("classic-on-new-node", "warren", "up", "--yes")
 		s.mustFail("is protected", "warren", "down")
 		set("nodes", "5")

@@ -71,6 +71,8 @@ func read(r io.Reader) (History, error) {
 	var h History
 	expectedRecords := 0
 	decoder := json.NewDecoder(bufio.NewReader(r))
+	// A history from another version of Warren could pass only because the evidence against it was ignored.
+	decoder.DisallowUnknownFields()
 	for n := 1; ; n++ {
 		var l line
 		switch err := decoder.Decode(&l); {

@@ -225,11 +225,12 @@ func TestReadRejectsATruncatedHistory(t *testing.T) {
 
 func TestReadRejectsInvalidInput(t *testing.T) {
 	for name, c := range map[string]struct{ text, wantErr string }{
-		"empty":          {"", "empty"},
-		"no header":      {`{"publish":{"id":"a"}}`, "first record"},
-		"two headers":    {`{"history":{}}` + "\n" + `{"history":{}}`, "first record"},
-		"unknown record": {`{"history":{}}` + "\n" + `{"something":{}}`, "record 2 is not a history"},
-		"broken line":    {`{"history":{}}` + "\n" + `{"publish":`, "record 2"},
+		"empty":           {"", "empty"},
+		"no header":       {`{"publish":{"id":"a"}}`, "first record"},
+		"two headers":     {`{"history":{}}` + "\n" + `{"history":{}}`, "first record"},
+		"unknown record":  {`{"history":{}}` + "\n" + `{}`, "record 2 is not a history"},
+		"another version": {`{"history":{"begun":1}}`, `unknown field "begun"`},
+		"broken line":     {`{"history":{}}` + "\n" + `{"publish":`, "record 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := read(strings.NewReader(c.text))

@@ -142,8 +142,8 @@ FAILURE sidecar-missing
   Fix    warren up --stack test
 
 These should disappear once the problems above are fixed:
-  queue-without-leader   ha_queue: has no leader with a majority (replicas on rabbit1, rabbit2; online: rabbit1)
-  replica-offline        ha_queue: its replicas on rabbit2 are offline
+  queue-without-leader         ha_queue: has no leader with a majority (replicas on rabbit1, rabbit2; online: rabbit1)
+  replica-offline              ha_queue: its replicas on rabbit2 are offline
 `, out.String())
 }
 

@@ -164,7 +164,7 @@ func chownTree(directory string, owner account) error {
 }
 
 // install copies a file and makes the copy readable only by owner. It replaces the destination atomically.
-// It writes nothing if the copy is up to date, so that the agent can start, and report a full or failing disk.
+// It writes nothing if the copy is up to date, so that the agent can start on a full or failing disk.
 func install(from, to string, owner account) error {
 	text, err := os.ReadFile(from)
 	if err != nil {

@@ -39,9 +39,9 @@ func (a *Agent) listenForPauseRequest(ctx context.Context) <-chan net.Conn {
 	return requests
 }
 
-// stopForBackup stops the node, and returns an error if RabbitMQ is still running after StopTimeout. The Docker
-// engine does not know about a pause, so it does not kill a shutdown that hangs. The agent must therefore exit
-// on an error, which kills the Erlang VM, fails the backup, and makes the engine restart the container.
+// stopForBackup stops the node, and returns an error if RabbitMQ is still running after StopTimeout. The
+// Docker engine does not know about a pause, so it does not kill a shutdown that hangs. The agent must
+// therefore exit on an error, which kills the Erlang VM, fails the backup, and restarts the container.
 func (a *Agent) stopForBackup(ctx context.Context) error {
 	a.log.Info("stopping for a backup")
 	ctx, cancel := context.WithTimeout(ctx, StopTimeout)

@@ -63,9 +63,10 @@ var degradedServer = Server{
 	Source: waveSource{[]prometheus.Alert{
 		{
 			Name: "RabbitMQNoBackendServers", Severity: monitoring.Critical, State: prometheus.Firing,
-			Since:   time.Now().Add(-40 * time.Second),
-			Summary: "Load balancer haproxy has no node to send clients to.", Description: "No node is part of a majority.",
-			Fix: []string{"warren doctor --stack dev"},
+			Since:       time.Now().Add(-40 * time.Second),
+			Summary:     "Load balancer haproxy has no node to send clients to.",
+			Description: "No node is part of a majority.",
+			Fix:         []string{"warren doctor --stack dev"},
 		},
 		{
 			Name: "RabbitMQNodeDown", Severity: monitoring.Warning, State: prometheus.Pending,

@@ -75,8 +75,8 @@ func diagnoseLeftovers(e Examination) Diagnosis {
 	return Diagnosis{
 		Name: LeftoverFault, Severity: Failure,
 		Summary: strings.Join(e.Leftovers, "; "),
-		Description: "`warren verify` injected a fault and was killed before it could heal it. Ignore this if a run " +
-			"is still in progress, or if the change was made on purpose.",
+		Description: "`warren verify` injected a fault and was killed before it could heal it. Ignore this if " +
+			"a run is still in progress, or if the change was made on purpose.",
 		Fix: []string{shellCommand("warren", "doctor", "--heal", "--stack", e.Stack)},
 	}
 }

@@ -32,7 +32,8 @@ type Alert struct {
 	State string `json:"state"`
 	// Since is the time at which the alert's expression became true.
 	Since time.Time `json:"since"`
-	// Summary describes what was observed, Description explains the impact, and Fix lists the first commands to run.
+	// Summary describes what was observed, Description explains the impact, and Fix lists the first
+	// commands to run.
 	Summary     string            `json:"summary"`
 	Description string            `json:"description"`
 	Fix         []string          `json:"fix"`

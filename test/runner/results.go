@@ -118,7 +118,7 @@ func checkedOutCommit(ctx context.Context, root string) (string, error) {
 		return "", err
 	}
 	if changes != "" {
-		return "", fmt.Errorf("the long suite records results by commit, so commit these changes first:\n%s", changes)
+		return "", fmt.Errorf("results are recorded by commit, so commit these changes first:\n%s", changes)
 	}
 	return git(ctx, root, "rev-parse", "--short=8", "HEAD")
 }

@@ -75,14 +75,6 @@ func (m testDisk) write(name, text string, sync bool) {
 	require.NoError(m, file.Close())
 }
 
-func (m testDisk) syncDir(name string) {
-	m.Helper()
-	dir, err := os.Open(m.path(name))
-	require.NoError(m, err)
-	require.NoError(m, dir.Sync())
-	require.NoError(m, dir.Close())
-}
-
 func (m testDisk) read(name string) string {
 	m.Helper()
 	data, err := os.ReadFile(m.path(name))

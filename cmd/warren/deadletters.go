@@ -147,7 +147,7 @@ func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cob
 			return err
 		}
 		onlyCounts := name == "list" && cmd.Flag("messages").Value.String() == "false"
-		queueNames, err := f.queueNames(cmd, c, onlyCounts)
+		queueNames, err := deadletters.Choose(cmd.Context(), c, f.queue, cmd.Flags().Changed("vhost"), onlyCounts)
 		if err != nil {
 			return err
 		}
@@ -202,34 +202,6 @@ func (f deadLetterFlags) buildSelection() (deadletters.Selection, error) {
 		s.After = time.Now().Add(-f.newerThan)
 	}
 	return s, errors.Join(problems...)
-}
-
-// queueNames returns the queue given by --queue. Without that flag, it finds the cluster's dead-letter
-// queues.
-func (f deadLetterFlags) queueNames(
-	cmd *cobra.Command, c *cluster.Cluster, allowSeveral bool,
-) ([]rabbitmq.QueueName, error) {
-	if f.queue.Name != "" {
-		return []rabbitmq.QueueName{f.queue}, nil
-	}
-	names, err := deadletters.Find(cmd.Context(), c)
-	if err != nil {
-		return nil, err
-	}
-	if cmd.Flags().Changed("vhost") {
-		names = slices.DeleteFunc(names, func(q rabbitmq.QueueName) bool { return q.VHost != f.queue.VHost })
-	}
-	if len(names) == 0 {
-		return nil, errors.New("no dead-letter queue without consumers was found: specify the queue with --queue")
-	}
-	if len(names) > 1 && !allowSeveral {
-		var choices strings.Builder
-		for _, q := range names {
-			fmt.Fprintf(&choices, "\n  --vhost %q --queue %q", q.VHost, q.Name)
-		}
-		return nil, fmt.Errorf("there are several dead-letter queues, so choose one with these flags:%s", &choices)
-	}
-	return names, nil
 }
 
 func printDeadLetterGroups(out io.Writer, groups []deadletters.Group) error {

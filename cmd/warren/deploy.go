@@ -119,7 +119,11 @@ Arguments after "--" are passed to Pulumi.`,
   # Remove the state of a stack whose containers and volumes no longer exist
   warren down --stack staging --lost`,
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
-		if err := opts.confirmStackToDelete(cmd, s.OtherStacks); err != nil {
+		var ask func(string) error
+		if terminal.Is(cmd.InOrStdin()) {
+			ask = func(text string) error { return confirm(cmd, false, text) }
+		}
+		if err := s.ConfirmDown(cmd.Context(), cmd.Flags().Changed("stack"), ask); err != nil {
 			return err
 		}
 		err := s.Down(cmd.Context())
@@ -214,30 +218,6 @@ func (o *options) checkStackSelection(cmd *cobra.Command, args []string) error {
 			"--stack")
 	}
 	return nil
-}
-
-// confirmStackToDelete returns an error unless it is certain which stack `warren down` is meant to delete. A
-// default is not enough if the project has other stacks, because the selection may have been made long
-// ago, or in another terminal.
-func (o *options) confirmStackToDelete(
-	cmd *cobra.Command, otherStacks func(context.Context) ([]string, error),
-) error {
-	if cmd.Flags().Changed("stack") {
-		return nil
-	}
-	others, err := otherStacks(cmd.Context())
-	if err != nil {
-		return err
-	}
-	if len(others) == 0 {
-		return nil
-	}
-	if !terminal.Is(cmd.InOrStdin()) {
-		return fmt.Errorf("nothing was deleted, because the project has several stacks. To delete the current "+
-			"stack, %s, with all its messages, run `warren down --stack %[1]s`, or in a clone "+
-			"`make down STACK=%[1]s`", o.stack)
-	}
-	return confirm(cmd, false, fmt.Sprintf("This deletes stack %s with all its messages.", o.stack))
 }
 
 // newLanguagePlugin returns the hidden command that Pulumi runs as the language plugin of a project created

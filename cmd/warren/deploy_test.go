@@ -1,13 +1,11 @@
 package main
 
 import (
-	"context"
 	"io"
 	"os"
 	"strings"
 	"testing"
 
-	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -45,27 +43,13 @@ func TestMistakenStackSelectionIsRejected(t *testing.T) {
 	assert.ErrorContains(t, run("down --stack staging"), "no Pulumi.yaml")
 }
 
-func TestDownDoesNotGuessBetweenStacks(t *testing.T) {
+func TestDefaultStackFollowsPulumisSelection(t *testing.T) {
 	pulumienv.Isolate(t)
 	t.Chdir(t.TempDir())
-	var others []string
-	confirmDown := func(args ...string) error {
-		cmd := &cobra.Command{}
-		cmd.SetIn(strings.NewReader("y\n"))
-		var opts options
-		cmd.Flags().StringVar(&opts.stack, "stack", defaultStack(), "")
-		require.NoError(t, cmd.ParseFlags(args))
-		return opts.confirmStackToDelete(cmd, func(context.Context) ([]string, error) { return others, nil })
+	for _, name := range []string{"Pulumi.yaml", "Pulumi.dev.yaml", "Pulumi.staging.yaml"} {
+		require.NoError(t, os.WriteFile(name, nil, 0o600))
 	}
-	require.NoError(t, os.WriteFile("Pulumi.yaml", nil, 0o600))
-	require.NoError(t, os.WriteFile("Pulumi.dev.yaml", nil, 0o600))
-	assert.NoError(t, confirmDown(), "there is only one stack")
-
-	require.NoError(t, os.WriteFile("Pulumi.staging.yaml", nil, 0o600))
-	assert.NoError(t, confirmDown(), "a stack file alone is not a stack")
-	others = []string{"staging"}
-	assert.ErrorContains(t, confirmDown(), "`warren down --stack dev`")
+	assert.Equal(t, "dev", defaultStack())
 	t.Setenv("PULUMI_STACK", "staging")
-	assert.ErrorContains(t, confirmDown(), "`warren down --stack staging`")
-	assert.NoError(t, confirmDown("--stack", "dev"))
+	assert.Equal(t, "staging", defaultStack())
 }

@@ -258,7 +258,7 @@ func (c *migrateCommand) withMigration(
 }
 
 // connect reads the definitions of both clusters, and returns the migration between them. With `finish
-// --force`, it continues even if the old cluster cannot be read.
+// --force`, it continues even if the old cluster is unreachable.
 func (c *migrateCommand) connect(cmd *cobra.Command, stack *cluster.Cluster) (*migrate.Migration, error) {
 	amqp, err := parseURLs("amqp", c.amqpURLs, "amqp", "amqps")
 	if err != nil {
@@ -269,7 +269,7 @@ func (c *migrateCommand) connect(cmd *cobra.Command, stack *cluster.Cluster) (*m
 		return nil, err
 	}
 	old, ca, err := c.old.readDefinitions(cmd)
-	if err != nil && !c.migrationOptions.Force {
+	if err != nil && !c.migrationOptions.Tolerates(err) {
 		return nil, err
 	}
 	if err != nil {
@@ -411,7 +411,7 @@ func printMigrationStatus(w io.Writer, status migrate.Status) error {
 	}
 	fmt.Fprintln(w, ".")
 
-	var unlinked, linked, immovable []string
+	var unlinked, linked []string
 	for _, q := range pending[:min(len(pending), maxMigrationRows)] {
 		if q.Link == "" {
 			unlinked = append(unlinked, q.String())
@@ -419,15 +419,12 @@ func printMigrationStatus(w io.Writer, status migrate.Status) error {
 			linked = append(linked, q.String())
 		}
 	}
-	for _, i := range status.Immovable[:min(len(status.Immovable), maxMigrationRows)] {
-		immovable = append(immovable, i.String())
-	}
 	clients := migrate.DescribeClients(status.Clients)
 	printLines(w, "Not linked, so their messages stay in the old cluster for now:", unlinked)
 	printLines(w, "Linked:", linked)
-	printLines(w, "Cannot be moved:", immovable)
+	printLines(w, "Cannot be moved:", english.Truncate(status.Immovable, maxMigrationRows))
 	printLines(w, "Not delivered to their queues:", status.Unrouted)
-	printLines(w, "Clients of the old cluster:", clients[:min(len(clients), maxMigrationRows)])
+	printLines(w, "Clients of the old cluster:", english.Truncate(clients, maxMigrationRows))
 	if len(status.Missing) > 0 {
 		fmt.Fprintf(w, "The stack is missing %s, such as the %s: run `warren migrate start`.\n",
 			english.Plural(len(status.Missing), "definition"), status.Missing[0])

@@ -5,14 +5,12 @@ import (
 	"io"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"warren/internal/terminal"
 	"warren/operate/cluster"
 	"warren/operate/timers"
-	"warren/topology"
 )
 
 // timerFlags contains the flags of `warren timers`.
@@ -87,8 +85,7 @@ func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags time
 			return err
 		}
 		files = append(files, written...)
-		// From now on, an alert fires unless the task succeeds within timer.AlertAfter.
-		if err := c.ExpectTask(cmd.Context(), timer.Task, time.Now().Add(timer.AlertAfter)); err != nil {
+		if err := timer.Expect(cmd.Context(), c); err != nil {
 			return err
 		}
 	}
@@ -133,12 +130,9 @@ func (o *options) removeTimers(cmd *cobra.Command, c *cluster.Cluster) error {
 	if err != nil {
 		return err
 	}
-	var names []string
-	for _, task := range []topology.Task{topology.TaskBackup, topology.TaskBackupCheck, topology.TaskRenew} {
-		if err := c.StopExpectingTask(cmd.Context(), task); err != nil {
-			return err
-		}
-		names = append(names, timers.Timer{Task: task}.Name(environment)+".timer")
+	names, err := timers.StopExpecting(cmd.Context(), c, environment)
+	if err != nil {
+		return err
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "The tasks are no longer expected. Disable the timers that "+
 		"you have installed:\n\n  sudo systemctl disable --now %s\n",

@@ -29,6 +29,9 @@ type Remote struct {
 	TLS *tls.Config
 }
 
+// ErrUnreachable means that no management API responds at any URL of a [Remote].
+var ErrUnreachable = errors.New("no management API responds at the address in --from")
+
 // Read reads the cluster's definitions. It first checks that the user is an administrator. The error
 // messages are written for a migration, in which this cluster is "the old cluster" that --from names.
 func (r Remote) Read(ctx context.Context) (*State, error) {
@@ -62,6 +65,7 @@ func (r Remote) Read(ctx context.Context) (*State, error) {
 	tags := strings.FieldsFunc(fmt.Sprint(user.Tags),
 		func(c rune) bool { return strings.ContainsRune("[], ", c) })
 	var statusErr *rabbitmq.StatusError
+	var certificateErr *tls.CertificateVerificationError
 	switch {
 	case errors.As(err, &statusErr) && strings.Contains(statusErr.Reason, "management user"),
 		err == nil && !slices.Contains(tags, "administrator"):
@@ -70,9 +74,11 @@ func (r Remote) Read(ctx context.Context) (*State, error) {
 			r.Username)
 	case rabbitmq.IsUnauthorized(err):
 		return nil, fmt.Errorf("the old cluster rejected the user name or password of %s", r.Username)
+	case errors.As(err, &certificateErr):
+		return nil, fmt.Errorf("the old cluster's certificate cannot be verified. Check --from and --ca:\n%w", err)
 	case err != nil:
-		return nil, fmt.Errorf("no management API responds at the address in --from. Check the scheme and the "+
-			"port, and check --ca if you use TLS:\n%w", err)
+		return nil, fmt.Errorf("%w. Check the scheme and the port, and check --ca if you use TLS:\n%w",
+			ErrUnreachable, err)
 	}
 	if err := s.Refresh(ctx); err != nil {
 		return nil, fmt.Errorf("reading the old cluster's definitions: %w", err)

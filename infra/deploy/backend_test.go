@@ -66,14 +66,29 @@ func TestAUserWithALoginNeedsNoPassphraseForANewStack(t *testing.T) {
 	p.pulumi("login", "file://./backend")
 	s, output := p.open("staging")
 	require.NoError(t, s.Up(t.Context()), output)
-	others, err := s.OtherStacks(t.Context())
+	others, err := s.otherStacks(t.Context())
 	require.NoError(t, err)
 	assert.Empty(t, others)
 
 	p.pulumi("stack", "init", "prod")
-	others, err = s.OtherStacks(t.Context())
+	others, err = s.otherStacks(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, []string{"prod"}, others)
+}
+
+func TestDownDoesNotGuessBetweenStacks(t *testing.T) {
+	p := newProject(t, emptyState)
+	p.write("Pulumi.staging.yaml", "")
+	s, _ := p.open("acme/dev")
+	p.fakePulumi(`echo '[{"name":"dev"}]'`)
+	assert.NoError(t, s.ConfirmDown(t.Context(), false, nil), "a stack file alone is not a stack")
+
+	p.fakePulumi(`echo '[{"name":"dev"},{"name":"staging"}]'`)
+	assert.NoError(t, s.ConfirmDown(t.Context(), true, nil))
+	assert.ErrorContains(t, s.ConfirmDown(t.Context(), false, nil), "`warren down --stack acme/dev`")
+	for _, answer := range []error{nil, assert.AnError} {
+		assert.Equal(t, answer, s.ConfirmDown(t.Context(), false, func(string) error { return answer }))
+	}
 }
 
 func TestALaterLoginNeitherOrphansNorDuplicatesTheCluster(t *testing.T) {

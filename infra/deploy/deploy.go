@@ -156,8 +156,30 @@ func Open(ctx context.Context, dir, reference string, opts Options) (*Stack, err
 // Backend describes where the stack's state is stored, for use in messages.
 func (s *Stack) Backend() string { return project.DescribeBackend(s.backend) }
 
-// OtherStacks returns the names of the project's other stacks in the backend.
-func (s *Stack) OtherStacks(ctx context.Context) ([]string, error) {
+// ConfirmDown returns an error unless it is certain that this is the stack to delete. named reports whether
+// the user named the stack. A default is not enough if the project has other stacks, because the selection
+// may have been made long ago, or in another terminal. ConfirmDown then calls ask, or refuses if ask is nil.
+func (s *Stack) ConfirmDown(ctx context.Context, named bool, ask func(text string) error) error {
+	if named {
+		return nil
+	}
+	others, err := s.otherStacks(ctx)
+	if err != nil {
+		return err
+	}
+	if len(others) == 0 {
+		return nil
+	}
+	if ask == nil {
+		return fmt.Errorf("nothing was deleted, because the project has several stacks. To delete the current "+
+			"stack, %s, with all its messages, run `warren down --stack %[1]s`, or in a clone "+
+			"`make down STACK=%[1]s`", s.reference)
+	}
+	return ask(fmt.Sprintf("This deletes stack %s with all its messages.", s.reference))
+}
+
+// otherStacks returns the names of the project's other stacks in the backend.
+func (s *Stack) otherStacks(ctx context.Context) ([]string, error) {
 	output, err := s.pulumi(ctx, s.root, nil, "stack", "ls", "--json")
 	if err != nil {
 		return nil, err

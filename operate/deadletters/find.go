@@ -2,6 +2,8 @@ package deadletters
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -15,6 +17,34 @@ type binding struct {
 	VHost, Source, Destination string
 	DestinationType            string `json:"destination_type"`
 	RoutingKey                 string `json:"routing_key"`
+}
+
+// Choose returns queue if it has a name. Otherwise it finds the cluster's dead-letter queues, or with
+// onlyVHost those in queue.VHost. It fails if there are none, or if there are several without allowSeveral.
+func Choose(
+	ctx context.Context, c *cluster.Cluster, queue rabbitmq.QueueName, onlyVHost, allowSeveral bool,
+) ([]rabbitmq.QueueName, error) {
+	if queue.Name != "" {
+		return []rabbitmq.QueueName{queue}, nil
+	}
+	names, err := Find(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	if onlyVHost {
+		names = slices.DeleteFunc(names, func(q rabbitmq.QueueName) bool { return q.VHost != queue.VHost })
+	}
+	if len(names) == 0 {
+		return nil, errors.New("no dead-letter queue without consumers was found: specify the queue with --queue")
+	}
+	if len(names) > 1 && !allowSeveral {
+		var choices strings.Builder
+		for _, q := range names {
+			fmt.Fprintf(&choices, "\n  --vhost %q --queue %q", q.VHost, q.Name)
+		}
+		return nil, fmt.Errorf("there are several dead-letter queues, so choose one with these flags:%s", &choices)
+	}
+	return names, nil
 }
 
 // Find returns those dead-letter queues of a cluster that have no consumers.

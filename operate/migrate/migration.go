@@ -74,6 +74,9 @@ type Options struct {
 	Force bool
 }
 
+// Tolerates reports whether a migration may continue after an error from reading the old cluster.
+func (o Options) Tolerates(err error) bool { return o.Force && errors.Is(err, live.ErrUnreachable) }
+
 func (o Options) requestsMove(queue string) bool { return o.MoveAll || slices.Contains(o.Move, queue) }
 func (o Options) leaves(name string) bool        { return slices.Contains(o.Leave, name) }
 

@@ -1,7 +1,9 @@
-// Package timers renders the systemd units that run a stack's routine tasks.
+// Package timers renders the systemd units that run a stack's routine tasks, and tells the cluster which
+// tasks to expect.
 package timers
 
 import (
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -14,6 +16,7 @@ import (
 	"time"
 
 	"warren/internal/project"
+	"warren/operate/cluster"
 	"warren/topology"
 )
 
@@ -118,6 +121,23 @@ func Renewal() Timer {
 		Task: topology.TaskRenew, Description: "renewal of certificates", Schedule: "*-*-* *:30",
 		AlertAfter: 6 * time.Hour, Arguments: []string{"renew"},
 	}
+}
+
+// Expect makes an alert fire unless the timer's task succeeds within t.AlertAfter from now.
+func (t Timer) Expect(ctx context.Context, c *cluster.Cluster) error {
+	return c.ExpectTask(ctx, t.Task, time.Now().Add(t.AlertAfter))
+}
+
+// StopExpecting turns off the alerts about overdue tasks. It returns the names of the timer units to disable.
+func StopExpecting(ctx context.Context, c *cluster.Cluster, e Environment) ([]string, error) {
+	var names []string
+	for _, task := range []topology.Task{topology.TaskBackup, topology.TaskBackupCheck, topology.TaskRenew} {
+		if err := c.StopExpectingTask(ctx, task); err != nil {
+			return nil, err
+		}
+		names = append(names, Timer{Task: task}.Name(e)+".timer")
+	}
+	return names, nil
 }
 
 // Environment describes how warren runs on this machine.

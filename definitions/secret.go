@@ -58,7 +58,11 @@ func (a *Application) ExpandSecrets(lookup func(string) (string, bool)) (*Applic
 		if item.Kind != Parameter {
 			continue
 		}
-		expanded.Items[i].Properties, _ = mapScalars(item.Properties, expand).(map[string]any)
+		properties := map[string]any{}
+		for key, v := range item.Properties {
+			properties[key] = mapScalars(v, expand)
+		}
+		expanded.Items[i].Properties = properties
 	}
 	if len(missing) > 0 {
 		slices.Sort(missing)

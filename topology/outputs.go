@@ -89,7 +89,8 @@ type Outputs struct {
 	// ProtocolPorts maps each enabled plugin protocol ("mqtt", "stomp", "stream", "web_mqtt" or "web_stomp")
 	// to the nodes' published ports, in the order of Nodes.
 	ProtocolPorts map[string][]int `json:"protocolPorts,omitempty"`
-	// Application lists the definitions files, relative to the project directory.
+	// Application lists the definitions files, relative to the project directory. It is the value of
+	// warren:application.
 	Application []string `json:"application"`
 	// InlineDefinitions reports whether the Pulumi program declares definitions in addition to these files.
 	InlineDefinitions bool `json:"inlineDefinitions,omitempty"`
@@ -157,8 +158,8 @@ type NodeOutput struct {
 // LoadBalancerOutput describes how to reach a load balancer. The ports are the published ports on its host.
 type LoadBalancerOutput struct {
 	Container string `json:"container"`
-	// Config is the name of the container that installs HAProxy's configuration.
-	Config         string `json:"config"`
+	// ConfigJob is the name of the container that installs HAProxy's configuration.
+	ConfigJob      string `json:"configJob"`
 	AMQPPort       int    `json:"amqpPort"`
 	ManagementPort int    `json:"managementPort"`
 	StatsPort      int    `json:"statsPort"`
@@ -207,7 +208,7 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 			c.httpURL(c.publishedEndpoint(b.Host, c.balancedManagementPort()), ""))
 		balancer := LoadBalancerOutput{
 			Container:      b.ContainerName(),
-			Config:         b.ConfigJobName(),
+			ConfigJob:      b.ConfigJobName(),
 			AMQPPort:       c.balancedAMQPPort(),
 			ManagementPort: c.balancedManagementPort(),
 			StatsPort:      c.clientPort(c.Ports.Stats),

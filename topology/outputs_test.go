@@ -33,7 +33,7 @@ func TestOutputsHaveTheExpectedKeys(t *testing.T) {
 		"amqpPort": 5674.0, "managementPort": 15674.0, "joinJob": "warren-dev-rabbit2-join",
 	}, outputs["nodes"].([]any)[1])
 	assert.Equal(t, map[string]any{
-		"container": "warren-dev-haproxy", "config": "warren-dev-haproxy-config",
+		"container": "warren-dev-haproxy", "configJob": "warren-dev-haproxy-config",
 		"amqpPort": 5672.0, "managementPort": 15672.0, "statsPort": 8404.0,
 	}, outputs["loadBalancer"])
 	assert.Equal(t, []any{outputs["loadBalancer"]}, outputs["loadBalancers"])

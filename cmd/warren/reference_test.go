@@ -70,6 +70,9 @@ func renderReference(root *cobra.Command) string {
 	fmt.Fprintf(&page, "| Command | Description |\n|---|---|\n%s\n", &index)
 	page.WriteString("## Global flags\n\n")
 	writeFlagTable(&page, root.PersistentFlags())
+	page.WriteString(
+		"In the JSON output of `verify`, `soak`, `produce` and `warren-lab bench`, a duration is a number of\n" +
+			"nanoseconds unless its key names a unit, as `durationSeconds` does. Benchmark metrics have a `unit`.\n\n")
 	page.WriteString(sections.String())
 	return strings.TrimSuffix(page.String(), "\n")
 }

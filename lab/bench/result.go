@@ -13,7 +13,7 @@ type Run struct {
 	Series  string  `json:"rabbitmqSeries"` // the RabbitMQ release series, such as "4.3"
 	Machine Machine `json:"machine"`
 
-	Started    time.Time     `json:"started"`
+	Started    time.Time     `json:"startedAt"`
 	Duration   time.Duration `json:"duration"`
 	Benchmarks []Result      `json:"benchmarks"`
 }

@@ -146,6 +146,8 @@ func newTemporary(root *os.Root, prefix string) (*atomicfile.File, error) {
 	if err != nil {
 		return nil, err
 	}
+	// This locks the open descriptor. gofrs/flock would open the file again by its path, bypassing root, and
+	// so would follow a link that another user of the directory had put in its place.
 	// If the file system has no locks, isUnlocked fails too, and so the file is safe without one.
 	_ = syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	return file, nil

@@ -300,8 +300,11 @@ func (a *Archive) Rehearse(ctx context.Context, acceptPartial bool, o RestoreOpt
 		estimate := estimateRestoreTime(a.Manifest, unpacked.Sub(start), time.Since(unpacked))
 		report.EstimateSeconds = estimate.Seconds()
 	}
-	if err := o.conclude(report); err != nil || acceptPartial {
+	if err := o.conclude(report); err != nil {
 		return err
+	}
+	if acceptPartial {
+		return nil
 	}
 	return a.checkComplete()
 }

@@ -29,8 +29,7 @@ func hostsByContainer(outputs topology.Outputs) map[string]string {
 		add(n.Host, n.Container, n.JoinJob)
 	}
 	for _, b := range outputs.LoadBalancers {
-		// b.Config is the container of the job that gives HAProxy its configuration.
-		add(b.Host, b.Container, b.Config, b.Keepalived)
+		add(b.Host, b.Container, b.ConfigJob, b.Keepalived)
 	}
 	for _, m := range outputs.Monitors() {
 		add(m.Host, m.Containers()...)

@@ -206,8 +206,11 @@ func (q Queue) Delete(
 		confirmed.digests[digestOf(m)] = true
 		confirmed.Count++
 	})
-	if err != nil || confirmed.Count == 0 {
+	if err != nil {
 		return messages.Result{}, err
+	}
+	if confirmed.Count == 0 {
+		return messages.Result{}, nil
 	}
 	if err := confirm(counts.groups()); err != nil {
 		return messages.Result{}, err

@@ -18,7 +18,7 @@ type CertificateStatus struct {
 	// Subject is the name of the node, or the container name of the load balancer.
 	Subject string `json:"subject"`
 	// Expires is the earliest expiry time in the presented chain. It is zero if the chain could not be read.
-	Expires time.Time `json:"expires,omitzero"`
+	Expires time.Time `json:"expiresAt,omitzero"`
 	// WarnAfter is the time after which the certificate counts as expiring soon.
 	WarnAfter time.Time `json:"-"`
 	// VerifyError is the reason why clients reject the certificate. It is empty if they accept it.

@@ -173,7 +173,7 @@ func (e *Examination) restartAsLastResort(n NodeStatus) []string {
 		}
 	}
 	down := s.nodeNames(func(other NodeStatus) bool {
-		return other.Name != n.Name && (!other.AMQP || other.WithoutQueues)
+		return other.Name != n.Name && (!other.AMQP || other.RaftSystemStopped)
 	})
 	if len(down) > 0 {
 		return append(fix, doNotRestart(n, joinNodeNames(down)+" must be serving clients first"))

@@ -191,7 +191,7 @@ func diagnosisTests() []diagnosisTest {
 			takeDownRabbit2(e, "running", true)
 			e.Status.Nodes[1].AMQP = true
 			e.Status.Nodes[1].LoginRejected = true
-			e.Status.Nodes[1].WithoutQueues = true
+			e.Status.Nodes[1].RaftSystemStopped = true
 		}},
 		{"management-unresponsive", "rabbit2", "rabbitmq-diagnostics check_running", func(e *examinationFixture) {
 			takeDownRabbit2(e, "running", true)

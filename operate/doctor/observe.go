@@ -264,7 +264,7 @@ func (c nodeContainer) addTo(status *NodeStatus, probe *observe.Probe) {
 	status.probeFailed = c.probeFailed
 	status.VMListening = probe.VM
 	status.AMQP = probe.AMQP
-	status.WithoutQueues = probe.AMQP && probe.QueuesStopped()
+	status.RaftSystemStopped = probe.AMQP && probe.QueuesStopped()
 }
 
 // setOverview fills in the fields that come from the node's management API.

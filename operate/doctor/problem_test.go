@@ -114,7 +114,7 @@ func problemTests() []problemTest {
 		{RaftSystemStopped, node, Failure, "is running without its queues", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "running", true, true)
 			s.Nodes[1].LoginRejected = true
-			s.Nodes[1].WithoutQueues = true
+			s.Nodes[1].RaftSystemStopped = true
 		}},
 		{"amqp-listener-down", node, Failure, "does not listen",
 			func(s *statusFixture) { s.Nodes[1].AMQP = false }},

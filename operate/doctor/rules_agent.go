@@ -173,7 +173,7 @@ var agentRules = []rule[onNode[peer.Problem]]{
 		},
 	},
 	{
-		kind:   "coordination-stopped",
+		kind:   "system-replica-stopped",
 		causes: []Kind{RaftSystemStopped},
 		check: func(_ *Status, p onNode[peer.Problem]) string {
 			return reportIf(p.item.Kind == peer.ReplicaStopped && p.item.VHost == "",

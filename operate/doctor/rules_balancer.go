@@ -99,7 +99,7 @@ var serverRules = []rule[server]{
 		check: func(s *Status, entry server) string {
 			// The load balancer is right to exclude a node that has no queues or is in a minority. Other rules
 			// report those problems.
-			eligible := entry.node.AMQP && !entry.node.WithoutQueues && len(entry.node.Running) > len(s.Nodes)/2
+			eligible := entry.node.AMQP && !entry.node.RaftSystemStopped && len(entry.node.Running) > len(s.Nodes)/2
 			return reportIf(eligible && !entry.Up(),
 				"accepts clients, but the load balancer's %s proxy lists it as %s (%s)", entry.Proxy, entry.Status,
 				entry.StatusReason())

@@ -163,7 +163,7 @@ var nodeRules = []rule[NodeStatus]{
 		kind: RaftSystemStopped, skipsRemainingRules: true,
 		check: func(_ *Status, n NodeStatus) string {
 			note := n.repairNote(peer.RaftSystemStopped, plan.QueueID{})
-			return reportIf(n.WithoutQueues || note != "", "is running without its queues%s", note)
+			return reportIf(n.RaftSystemStopped || note != "", "is running without its queues%s", note)
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			explanation := "The node's queue replicas have stopped, usually because its disk was full or had " +
@@ -305,7 +305,7 @@ var nodeRules = []rule[NodeStatus]{
 	},
 	{
 		kind: "node-impaired",
-		causes: []Kind{"client-check-failed", "vhost-stopped", "coordination-stopped", "replica-offline",
+		causes: []Kind{"client-check-failed", "vhost-stopped", "system-replica-stopped", "replica-offline",
 			"queue-stopped", "queue-half-deleted", "node-limit-reached"},
 		check: func(_ *Status, n NodeStatus) string {
 			i := n.agentReport().Impairment

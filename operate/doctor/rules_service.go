@@ -82,7 +82,7 @@ var clientRules = []rule[clientFailure]{{
 	kind: "client-check-failed",
 	causes: []Kind{
 		"vhost-stopped", "limit-reached", "vm-frozen", RaftSystemStopped, "management-login-failed", "process-hung",
-		"certificate-invalid", "coordination-stopped", "network-partition", "node-limit-reached",
+		"certificate-invalid", "system-replica-stopped", "network-partition", "node-limit-reached",
 	},
 	isExplainedBy: explainsFailure,
 	check: func(s *Status, f clientFailure) string {
@@ -114,7 +114,7 @@ func explainsFailure(s *Status, f clientFailure, cause Problem) bool {
 		return sameNode && f.user == s.Username
 	case "certificate-invalid":
 		return f.mentions("tls", "x509")
-	case RaftSystemStopped, "coordination-stopped":
+	case RaftSystemStopped, "system-replica-stopped":
 		return sameNode
 	default:
 		return sameNode && !f.mentions("limit", "refused for user", "password", "ACCESS_REFUSED")
@@ -220,7 +220,7 @@ var processRules = []rule[onNode[hungProcess]]{
 		explain: explainHungProcess,
 	},
 	{
-		kind:   "process-waiting",
+		kind:   "process-blocked-by-another",
 		causes: append([]Kind{"process-hung", "raft-stalled", "queue-without-leader"}, nodeUnavailableKinds...),
 		check: func(_ *Status, p onNode[hungProcess]) string {
 			return reportIf(p.item.waitsForAnother(), "%s", p.item)
@@ -272,7 +272,7 @@ func (g raftGroup) String() string {
 
 var groupRules = []rule[onNode[raftGroup]]{{
 	kind: "raft-stalled",
-	causes: append([]Kind{"process-hung", "process-missing", "coordination-stopped", "queue-without-leader"},
+	causes: append([]Kind{"process-hung", "process-missing", "system-replica-stopped", "queue-without-leader"},
 		nodeUnavailableKinds...),
 	check: func(_ *Status, g onNode[raftGroup]) string { return g.item.String() + " makes no progress" },
 	explain: func(e *Examination, g onNode[raftGroup]) (string, []string) {

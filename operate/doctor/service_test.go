@@ -92,7 +92,7 @@ func serviceDiagnosisTests() []diagnosisTest {
 		{"vhost-stopped", "does not repair this: repairs are off", "warren up",
 			agentOfRabbit2Reports(peer.Problem{Kind: peer.VHostStopped, VHost: "shop",
 				Obstacle: "repairs are off"})},
-		{"coordination-stopped", "the metadata store", "restart_stopped",
+		{"system-replica-stopped", "the metadata store", "restart_stopped",
 			agentOfRabbit2Reports(peer.Problem{Kind: peer.ReplicaStopped, Name: "rabbitmq_metadata"})},
 		{"vm-frozen", "about to repair", "docker restart",
 			agentOfRabbit2Reports(peer.Problem{Kind: peer.VMFrozen})},
@@ -109,8 +109,10 @@ func serviceDiagnosisTests() []diagnosisTest {
 			insideRabbit2(inspection{Crashed: []plan.QueueID{haQueue}}))},
 		{"process-hung", "queue ha_queue", "sys:resume", hung(hungProcess{Queue: haQueue, Suspended: true})},
 		{"process-hung", "ra_server_proc", "kill", hung(hungProcess{Module: "ra_server_proc"})},
-		{"process-waiting", "gen:do_call", "warren stop", hung(hungProcess{Stack: []string{"gen:do_call"}})},
-		{"process-waiting", "shutdown", "warren stop", hung(hungProcess{Stack: []string{"supervisor:shutdown"}})},
+		{"process-blocked-by-another", "gen:do_call", "warren stop",
+			hung(hungProcess{Stack: []string{"gen:do_call"}})},
+		{"process-blocked-by-another", "shutdown", "warren stop",
+			hung(hungProcess{Stack: []string{"supervisor:shutdown"}})},
 		{"app-stopped", "rabbit2", "still booting", func(e *examinationFixture) {
 			takeDownRabbit2(e, "running", true)
 			e.Status.Nodes[1].Agent = &peer.Status{Node: &peer.Node{Booting: true}}

@@ -35,7 +35,7 @@ type Status struct {
 	Certificates []CertificateStatus `json:"certificates,omitempty"`
 	// Series is the RabbitMQ release series, and Username is the administrator. Both come from the stack
 	// outputs.
-	Series   string `json:"series"`
+	Series   string `json:"rabbitmqSeries"`
 	Username string `json:"-"`
 
 	// DisabledFeatures are the features of Warren that have failed the self-test with the nodes' image.
@@ -43,7 +43,7 @@ type Status struct {
 
 	// Spread describes how the load balancer distributed test connections across the nodes. It is nil unless
 	// [MeasureSpread] was used to measure that.
-	Spread *Spread `json:"spread,omitempty"`
+	Spread *Spread `json:"balancing,omitempty"`
 
 	// state is the cluster as package observe reports it, in the form that the planner takes as its input.
 	state plan.State
@@ -78,9 +78,9 @@ type NodeStatus struct {
 	// Error is the reason why the request to the node's management API failed. If it is set, the fields that
 	// come from that API are unknown.
 	Error string `json:"error,omitempty"`
-	// WithoutQueues is true if RabbitMQ is running, but the node's agent has detected that the queue replicas
-	// have stopped.
-	WithoutQueues bool `json:"withoutQueues,omitempty"`
+	// RaftSystemStopped is true if RabbitMQ is running, but the node's agent has detected that the queue
+	// replicas have stopped.
+	RaftSystemStopped bool `json:"raftSystemStopped,omitempty"`
 	// LoginRejected is true if the management API rejected the credentials from the stack outputs.
 	LoginRejected bool `json:"loginRejected,omitempty"`
 
@@ -165,7 +165,7 @@ func (n NodeStatus) Describe() (state string, serves bool) {
 		return "crashing", false
 	case n.State != stateRunning:
 		return n.State, false
-	case n.WithoutQueues:
+	case n.RaftSystemStopped:
 		return "without queues", false
 	case n.Drained:
 		return "drained", false

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -31,23 +30,33 @@ type Line struct {
 // cluster.
 func Containers(outputs topology.Outputs, node string) ([]string, error) {
 	var names []string
+	add := func(name string) {
+		if name != "" {
+			names = append(names, name)
+		}
+	}
 	for _, n := range outputs.Nodes {
 		if node == "" || node == n.Name {
-			names = append(names, n.Container, n.JoinJob)
+			add(n.Container)
+			add(n.JoinJob)
 		}
 	}
-	if node == "" {
-		names = append(names, outputs.ReconcileJob)
-		for _, balancer := range outputs.LoadBalancers {
-			names = append(names, balancer.Container, balancer.Config, balancer.Keepalived)
-		}
-		for _, monitor := range outputs.Monitors() {
-			names = append(names, monitor.Containers()...)
-		}
-	} else if len(names) == 0 {
+	switch {
+	case node != "" && len(names) == 0:
 		return nil, fmt.Errorf("%w: %q", cluster.ErrUnknownNode, node)
+	case node != "":
+		return names, nil
 	}
-	return slices.DeleteFunc(names, func(name string) bool { return name == "" }), nil
+	add(outputs.ReconcileJob)
+	for _, balancer := range outputs.LoadBalancers {
+		add(balancer.Container)
+		add(balancer.ConfigJob)
+		add(balancer.Keepalived)
+	}
+	for _, monitor := range outputs.Monitors() {
+		names = append(names, monitor.Containers()...)
+	}
+	return names, nil
 }
 
 // Read calls onLine, in chronological order, for each line that the containers have logged since the given

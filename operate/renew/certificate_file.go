@@ -68,7 +68,7 @@ func certificateFiles(c *cluster.Cluster) []certificateFile {
 		all = append(all, certificateFile{
 			name: shortName(balancer.Container), container: balancer.Container,
 			path: topology.LoadBalancerCertificatePath, mode: 0o600,
-			job: balancer.Config, jobPath: topology.UploadedCertificatePath,
+			job: balancer.ConfigJob, jobPath: topology.UploadedCertificatePath,
 			reload: func(ctx context.Context) error { return reloadHAProxy(ctx, c, balancer) },
 			presentedChain: func(ctx context.Context) ([]*x509.Certificate, error) {
 				return c.CertificateOfBalancer(ctx, balancer)
@@ -136,9 +136,9 @@ func reloadHAProxy(ctx context.Context, c *cluster.Cluster, balancer topology.Lo
 	if err != nil {
 		return err
 	}
-	// balancer.Config names both the job that installs HAProxy's configuration and the volume that the job
+	// balancer.ConfigJob names both the job that installs HAProxy's configuration and the volume that the job
 	// shares with HAProxy. Copy the agent's executable from the job's container.
-	agent, err := docker.ReadFile(ctx, balancer.Config, topology.AgentPath)
+	agent, err := docker.ReadFile(ctx, balancer.ConfigJob, topology.AgentPath)
 	// If the job's container has been pruned, copy the agent from a node on the same host instead.
 	for _, node := range c.Nodes() {
 		if err != nil && node.Host == balancer.Host {
@@ -148,7 +148,7 @@ func reloadHAProxy(ctx context.Context, c *cluster.Cluster, balancer topology.Lo
 	if err != nil {
 		return wait.Abort(fmt.Errorf("no container on its host contains Warren's agent (%w): run `warren up`", err))
 	}
-	volume := mount.Mount{Type: mount.TypeVolume, Source: balancer.Config, Target: topology.LoadBalancerPath}
+	volume := mount.Mount{Type: mount.TypeVolume, Source: balancer.ConfigJob, Target: topology.LoadBalancerPath}
 	result, err := docker.Run(ctx,
 		&container.Config{
 			Image: haproxy.Image, User: "root", Entrypoint: []string{topology.AgentPath, "certificate"},

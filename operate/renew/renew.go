@@ -37,7 +37,7 @@ type Result struct {
 	// Renewed reports whether this run replaced the certificate.
 	Renewed bool `json:"renewed"`
 	// Expires is zero if the certificate could not be read.
-	Expires time.Time `json:"expires,omitzero"`
+	Expires time.Time `json:"expiresAt,omitzero"`
 	// Error describes the problem with the certificate, if there is one.
 	Error string `json:"error,omitempty"`
 }

@@ -156,7 +156,7 @@ func testHalfDeletedQueue(t *testing.T, s *sharedStack) {
 // still drain. The next deployment must bring everything back.
 func testJobsPruned(t *testing.T, s *sharedStack) {
 	outputs := s.c.Outputs()
-	jobs := []string{outputs.ReconcileJob, outputs.LoadBalancer.Config}
+	jobs := []string{outputs.ReconcileJob, outputs.LoadBalancer.ConfigJob}
 	for _, node := range outputs.Nodes {
 		jobs = append(jobs, node.JoinJob)
 	}

@@ -37,7 +37,7 @@ func TestEnginesRestart(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil})
 	c := livetest.Connect(t, s.MustUp())
 	first := c.Nodes()[0]
-	jobs := []string{c.Outputs().ReconcileJob, c.Outputs().LoadBalancer.Config, c.Nodes()[2].JoinJob}
+	jobs := []string{c.Outputs().ReconcileJob, c.Outputs().LoadBalancer.ConfigJob, c.Nodes()[2].JoinJob}
 	jobStartTimes := func() (times []string) {
 		for _, job := range jobs {
 			inspected, err := c.Inspect(t.Context(), job)

@@ -35,24 +35,31 @@ func (h History) Write(w io.Writer) error {
 	encoder := json.NewEncoder(buffered)
 	encoder.SetEscapeHTML(false)
 
-	lines := []line{{Records: h.recordCount(), History: &h}}
+	if err := encoder.Encode(line{Records: h.recordCount(), History: &h}); err != nil {
+		return err
+	}
 	for i := range h.Faults {
-		lines = append(lines, line{Fault: &h.Faults[i]})
+		if err := encoder.Encode(line{Fault: &h.Faults[i]}); err != nil {
+			return err
+		}
 	}
 	for i := range h.Events {
-		lines = append(lines, line{Event: &h.Events[i]})
+		if err := encoder.Encode(line{Event: &h.Events[i]}); err != nil {
+			return err
+		}
 	}
 	for i := range h.Publishes {
-		lines = append(lines, line{Publish: &h.Publishes[i]})
+		if err := encoder.Encode(line{Publish: &h.Publishes[i]}); err != nil {
+			return err
+		}
 	}
 	for i := range h.Deliveries {
-		lines = append(lines, line{Delivery: &h.Deliveries[i]})
+		if err := encoder.Encode(line{Delivery: &h.Deliveries[i]}); err != nil {
+			return err
+		}
 	}
 	for i := range h.Declarations {
-		lines = append(lines, line{Declaration: &h.Declarations[i]})
-	}
-	for _, l := range lines {
-		if err := encoder.Encode(l); err != nil {
+		if err := encoder.Encode(line{Declaration: &h.Declarations[i]}); err != nil {
 			return err
 		}
 	}

@@ -32,7 +32,7 @@ type Run struct {
 	// Speed is the measured speed of the machine. It is zero if it was not measured.
 	Speed history.Speed `json:"speed,omitzero"`
 
-	Started   time.Time     `json:"started"`
+	Started   time.Time     `json:"startedAt"`
 	Duration  time.Duration `json:"duration"`
 	Scenarios []Scenario    `json:"scenarios"`
 
@@ -59,7 +59,7 @@ type Scenario struct {
 	// Injected describes what was done to the cluster, such as "killed rabbit2, which led the queue".
 	Injected []string `json:"injected,omitempty"`
 
-	Started  time.Time     `json:"started"`
+	Started  time.Time     `json:"startedAt"`
 	Duration time.Duration `json:"duration"`
 	// Recovery is the time from when the last fault was healed until the cluster was fully healthy.
 	Recovery time.Duration `json:"recoveryTime"`

@@ -5,8 +5,11 @@ import (
 	"encoding/json"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"warren/internal/wait"
 )
 
 // Replica is a member of a quorum queue's Raft group, as reported by
@@ -117,6 +120,10 @@ func (g Group) WithReplicas(replicas []Replica) Group { return Group{replicas, g
 // requests take two seconds, and more concurrency does not help.
 const Concurrency = 4
 
+// replicationGrace is how long a replica gets to store the entries that a majority has just committed. On a
+// busy node, a sync takes longer than a query does.
+const replicationGrace = 200 * time.Millisecond
+
 // QuorumStatuses queries the replicas of each given quorum queue. It requires RabbitMQ 3.13 or later. A
 // queue with a lagging replica is queried a second time, because the missing entries may only have been in
 // flight during the first query.
@@ -126,30 +133,50 @@ const Concurrency = 4
 func (c *Client) QuorumStatuses(
 	ctx context.Context, node string, queues []QueueName,
 ) (map[QueueName]Group, error) {
+	groups, err := c.queryGroups(ctx, node, queues)
+	if err != nil {
+		return groups, err
+	}
+	var lagging []QueueName
+	for queue, group := range groups {
+		if group.HasLaggingReplica() {
+			lagging = append(lagging, queue)
+		}
+	}
+	if len(lagging) == 0 {
+		return groups, nil
+	}
+
+	// If the second query fails or there is no time for it, the result of the first is used.
+	_ = wait.Sleep(ctx, replicationGrace)
+	second, _ := c.queryGroups(ctx, node, lagging)
+	for queue, group := range second {
+		groups[queue] = groups[queue].WithReplicas(group.Replicas)
+	}
+	return groups, nil
+}
+
+// queryGroups queries the replicas of each given quorum queue once.
+func (c *Client) queryGroups(
+	ctx context.Context, node string, queues []QueueName,
+) (map[QueueName]Group, error) {
 	groups := make(map[QueueName]Group, len(queues))
 	var mu sync.Mutex
 	requests, ctx := errgroup.WithContext(ctx)
 	requests.SetLimit(Concurrency)
 	for _, queue := range queues {
 		requests.Go(func() error {
-			var first, second []Replica
-			err := c.Get(ctx, node, quorumPath(queue)+"/status", &first)
+			var replicas []Replica
+			err := c.Get(ctx, node, quorumPath(queue)+"/status", &replicas)
 			if StatusCode(err)/100 == 4 && !IsUnauthorized(err) {
 				return nil
 			}
 			if err != nil {
 				return err
 			}
-			group := NewGroup(first)
-			if group.HasLaggingReplica() {
-				// If the second query fails, the result of the first is used.
-				if err := c.Get(ctx, node, quorumPath(queue)+"/status", &second); err == nil {
-					group = group.WithReplicas(second)
-				}
-			}
 			mu.Lock()
 			defer mu.Unlock()
-			groups[queue] = group
+			groups[queue] = NewGroup(replicas)
 			return nil
 		})
 	}

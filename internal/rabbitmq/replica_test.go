@@ -1,8 +1,16 @@
 package rabbitmq_test
 
 import (
+	"context"
 	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -66,4 +74,28 @@ func TestReplicaLag(t *testing.T) {
 	assert.False(t,
 		first.WithReplicas([]rabbitmq.Replica{{State: "noproc", LastWritten: -1}}).HasLaggingReplica(),
 		"a stopped replica is not lagging")
+}
+
+func TestAReplicaThatIsStillSyncingIsNotLagging(t *testing.T) {
+	const syncTime = 100 * time.Millisecond
+	firstQuery := sync.OnceValue(time.Now)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		written := 7
+		if strings.Contains(r.URL.Path, "syncing") && time.Since(firstQuery()) > syncTime {
+			written = 9
+		}
+		fmt.Fprintf(w, `[{"Raft State":"follower","Last Written":%d,"Commit Index":9}]`, written)
+	}))
+	defer server.Close()
+	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, server.Listener.Addr().String())
+	}
+	client := rabbitmq.ForAgent(cookie, &fakeTools{}, dial)
+	syncing := rabbitmq.QueueName{VHost: "/", Name: "syncing"}
+	stuck := rabbitmq.QueueName{VHost: "/", Name: "stuck"}
+
+	groups, err := client.QuorumStatuses(t.Context(), node, []rabbitmq.QueueName{syncing, stuck})
+	require.NoError(t, err)
+	assert.False(t, groups[syncing].HasLaggingReplica())
+	assert.True(t, groups[stuck].HasLaggingReplica())
 }

@@ -15,6 +15,8 @@
 %% The timeouts for a call to another node and for adding a replica, in milliseconds.
 -define(CALL_TIMEOUT, 10000).
 -define(ADD_TIMEOUT, 30000).
+%% The time that a replica gets to store what a majority has just committed, in milliseconds.
+-define(REPLICATION_GRACE, 200).
 %% The number of concurrent leadership transfers. Each transfer is an election, during which its queue is
 %% unavailable. More concurrency makes each transfer slower.
 -define(CONCURRENT_TRANSFERS, 32).
@@ -168,6 +170,7 @@ quorum_groups(_) ->
          || Node <- Nodes, All <- [Query(Node, [{Server, Node} || Server <- Servers])], is_list(All)]
     end,
     First = Look([commit_index, term]),
+    timer:sleep(?REPLICATION_GRACE),
     Second = Look([commit_index, term, state, membership, last_written_index, snapshot_index]),
     Counts = [
         #{vhost => VHost, name => Name, messages => Messages}
@@ -205,6 +208,7 @@ metrics_of_process(Server) ->
 %% that a replica that keeps up with a busy stream is not reported as lagging.
 streams(_) ->
     {_, Before} = stream_counters(),
+    timer:sleep(?REPLICATION_GRACE),
     {Answering, Now} = stream_counters(),
     [
         (name(Queue))#{

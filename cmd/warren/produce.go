@@ -289,7 +289,7 @@ func printProducerSummary(out io.Writer, s *traffic.Summary) error {
 // producerProgressLine formats the statistics that are printed every second.
 func producerProgressLine(s clients.ProducerStats) string {
 	return fmt.Sprintf("requested %d, confirmed %d, returned %d, channel exceptions %d, unconfirmed %d, "+
-		"in flight %d; republished %d, negative confirms %d, reconnects %d",
+		"in flight %d; written %d, negative confirms %d, reconnects %d",
 		s.Accepted, s.Confirmed, s.Returned, s.ChannelExceptions, s.Unconfirmed, s.InFlight,
-		max(0, s.Published-s.Accepted), s.NegativeConfirms, s.Reconnects)
+		s.Published, s.NegativeConfirms, s.Reconnects)
 }

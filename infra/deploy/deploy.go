@@ -326,10 +326,7 @@ func (s *Stack) prepareStateAndImages(ctx context.Context) (st state, created bo
 		if _, err := s.checkNoOtherState(ctx, ""); err != nil {
 			return nil, false, err
 		}
-		if err := s.create(ctx); err != nil {
-			return nil, false, err
-		}
-		return nil, true, s.findStack(ctx)
+		return nil, true, s.create(ctx)
 	case findErr != nil:
 		return nil, false, findErr
 	}
@@ -438,10 +435,12 @@ func (s *Stack) findStack(ctx context.Context) error {
 	return err
 }
 
-// create creates the stack without resources.
+// create creates the stack without resources. Like findStack, it selects the stack if it is the default.
 func (s *Stack) create(ctx context.Context) error {
-	_, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.reference)
-	return err
+	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.reference); err != nil {
+		return err
+	}
+	return s.findStack(ctx)
 }
 
 // checkStackFileExists returns an error if the project has no file for the stack.

@@ -110,13 +110,21 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 			amqp.Table{"x-queue-type": "quorum", "x-max-length": 20, "x-overflow": "reject-publish"})
 		require.NoError(t, err)
 		defer ctl(t, node, "delete_queue", "small")
+		// Without confirms, a get could overtake the last messages, and the queue would never be full.
+		require.NoError(t, channel.Confirm(false))
+		isAccepted := func() bool {
+			confirm, err := channel.PublishWithDeferredConfirm("", "small", false, false, amqp.Publishing{})
+			require.NoError(t, err)
+			return confirm.Wait()
+		}
 		for range 21 {
-			require.NoError(t, channel.Publish("", "small", false, false, amqp.Publishing{}))
+			require.True(t, isAccepted())
 		}
 		for range 3 {
 			_, _, err := channel.Get("small", true)
 			require.NoError(t, err)
 		}
+		require.False(t, isAccepted(), "the queue should still reject messages below its limit")
 		waitForDiagnosis(t, c, "queue-full")
 	})
 	t.Run("ignored binding", func(t *testing.T) {

@@ -86,8 +86,8 @@ func TestDownDoesNotGuessBetweenStacks(t *testing.T) {
 	p.fakePulumi(`echo '[{"name":"dev"},{"name":"staging"}]'`)
 	assert.NoError(t, s.ConfirmDown(t.Context(), true, nil))
 	assert.ErrorContains(t, s.ConfirmDown(t.Context(), false, nil), "`warren down --stack acme/dev`")
-	for _, answer := range []error{nil, assert.AnError} {
-		assert.Equal(t, answer, s.ConfirmDown(t.Context(), false, func(string) error { return answer }))
+	for _, answerErr := range []error{nil, assert.AnError} {
+		assert.Equal(t, answerErr, s.ConfirmDown(t.Context(), false, func(string) error { return answerErr }))
 	}
 }
 

@@ -207,14 +207,14 @@ func checkProtection(r *operator) {
 	_, err = r.Pulumi.Up(t.Context(), optup.Replace([]string{"**::rabbit*-data"}))
 	require.ErrorContains(t, err, "-data is in use and cannot be replaced")
 	assert.Equal(t, before, r.NodeIDs())
-	// The refused commands have deleted nothing, except for the resource in the state that represents the
-	// application's definitions. That resource is a Stash, which only stores a value in the state, and it is
-	// the only one that the next deployment creates.
+	// The refused commands have deleted nothing, except for the two resources that follow the protection: the
+	// application's definitions and the final check. Both are stashes, which only store a value in the state.
 	result, err := r.Up(t.Context())
 	require.NoError(t, err)
 	changes := *result.Summary.ResourceChanges
-	assert.Equal(t, map[string]int{"create": 1, "same": changes["same"]}, changes)
+	assert.Equal(t, map[string]int{"create": 2, "same": changes["same"]}, changes)
 	assert.Regexp(t, "Stash application created", result.StdOut)
+	assert.Regexp(t, "Stash final-check created", result.StdOut)
 	r.Configure(map[string]any{"warren:protect": false})
 	r.MustUp()
 }

@@ -107,10 +107,11 @@ func TestProjectCreatedByInit(t *testing.T) {
 	u.edit(file, "waren:monitoring", "warren:monitoring")
 
 	t.Log("a newer Warren replaces no containers, and the older Warren then refuses the stack")
-	u.run("warren", "pulumi", "config", "set", "warren:protect", "false")
 	newer := livestack.BuildRelease(t, t.TempDir(), "-ldflags=-X warren/internal/release.Version=99.0.0")
 	u.run(newer, "up")
 	assert.Equal(t, containerIDs, u.containerIDs())
+	// This comes after the comparison, because deploying a change of protection replaces the reconcile job.
+	u.run("warren", "pulumi", "config", "set", "warren:protect", "false")
 	for _, command := range [][]string{{"warren", "up"}, {"warren", "down"}, {"pulumi", "preview"}} {
 		u.mustFail("deployed by Warren 99.0.0, but this is version "+release.Version, command...)
 	}

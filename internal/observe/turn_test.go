@@ -82,6 +82,7 @@ func TestATurnIsRefusedIfEmptyVotersCouldElectEachOther(t *testing.T) {
 		q.Replicas = append(q.Replicas, plan.Replica{Node: name, Online: plan.Known(name == r1)})
 		state.Nodes = append(state.Nodes, plan.Node{Name: name, State: plan.Serving})
 	}
+	q.Replicas[0].LogPosition = 10
 	state.Queues = []plan.Queue{q}
 	state.Nodes[1].WithoutData = []plan.QueueID{q.QueueID}
 	turn := Turn{Node: r2, Observe: func(context.Context) (plan.State, error) { return state, nil }}

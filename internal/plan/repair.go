@@ -126,12 +126,24 @@ func (e *Evaluator) endangeredByBoot(node NodeName) []QueueID {
 			}
 			members = q.Members()
 		}
-		mayHaveData := func(n NodeName) bool { return !slices.Contains(e.Node(n).WithoutData, id) }
-		if slices.ContainsFunc(members, mayHaveData) {
+		if slices.ContainsFunc(members, func(member NodeName) bool { return e.mayHaveData(member, id) }) {
 			endangered = append(endangered, id)
 		}
 	}
 	return endangered
+}
+
+// mayHaveData reports whether a node may have log entries of a quorum queue. It has none if it has lost the
+// replica's files, or has since started an empty replica. Before RabbitMQ 3.13, the log position can come
+// from outdated metrics, and so proves nothing.
+func (e *Evaluator) mayHaveData(node NodeName, id QueueID) bool {
+	if slices.Contains(e.Node(node).WithoutData, id) {
+		return false
+	}
+	q, _ := e.Queue(id)
+	r, _ := q.ReplicaOn(node)
+	isEmpty := e.HasQuorumQueueAPI() && r.Online.Is(true) && !r.ReceivingSnapshot && r.LogPosition == 0
+	return !isEmpty
 }
 
 // RestartRefusal returns a refusal if [EmptyVotersHarmless] does not hold for a node, and waiting will not

@@ -145,11 +145,50 @@ func TestReplicasThatAreBehindAreDamage(t *testing.T) {
 	}
 }
 
-func TestEmptyVotersCannotOverruleData(t *testing.T) {
-	emptied := func(numbers ...int) *plan.State {
-		loseData := func(n *plan.Node) { n.WithoutData = []plan.QueueID{queueID("orders")} }
-		return withNodes(crashed(true, numbers...), loseData, numbers...)
+// emptied returns a cluster in which the numbered nodes have lost their files of a queue that has messages.
+func emptied(numbers ...int) *plan.State {
+	state := crashed(true, numbers...)
+	for i, r := range state.Queues[0].Replicas {
+		if r.Online.Is(true) {
+			state.Queues[0].Replicas[i].LogPosition = 10
+		}
 	}
+	loseData := func(n *plan.Node) { n.WithoutData = []plan.QueueID{queueID("orders")} }
+	return withNodes(state, loseData, numbers...)
+}
+
+// If all replicas of a queue are gone, the first node of a rolling restart starts an empty replica. That
+// replica must not hold up the other nodes.
+func TestOnlyAProvablyEmptyReplicaNeedsNoProtection(t *testing.T) {
+	online := plan.Known(true)
+	for _, test := range []struct {
+		name     string
+		version  string
+		survivor plan.Replica
+		canStop  bool
+	}{
+		{"empty", "4.3.6", plan.Replica{Online: online}, true},
+		{"one entry", "4.3.6", plan.Replica{Online: online, LogPosition: 1}, false},
+		{"unknown position", "4.3.6", plan.Replica{Online: online, LogPosition: -1}, false},
+		{"receiving a snapshot", "4.3.6", plan.Replica{Online: online, ReceivingSnapshot: true}, false},
+		{"still reading its log", "4.3.6", plan.Replica{}, false},
+		{"stopped", "4.3.6", plan.Replica{Online: plan.Known(false)}, false},
+		{"position from metrics", "3.10.8", plan.Replica{Online: online}, false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			state := withNodes(emptied(2, 3), func(n *plan.Node) { n.Version = plan.Known(test.version) }, 1, 2, 3)
+			test.survivor.Node = rabbit(1)
+			state.Queues[0].Leader = ""
+			state.Queues[0].Replicas[0] = test.survivor
+
+			unmet := plan.StopForMaintenance(rabbit(2)).Unmet(*state, desiredStack(plan.ScopeDeployment, 1, 2, 3))
+
+			assert.Equal(t, test.canStop, len(unmet) == 0, "%v", unmet)
+		})
+	}
+}
+
+func TestEmptyVotersCannotOverruleData(t *testing.T) {
 	join := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3)
 	deployment := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	unlisted := withNodes(emptied(3), stopRaft, 1, 2, 3)

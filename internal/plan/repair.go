@@ -135,7 +135,8 @@ func (e *Evaluator) endangeredByBoot(node NodeName) []QueueID {
 
 // mayHaveData reports whether a node may have log entries of a quorum queue. It has none if it has lost the
 // replica's files, or has since started an empty replica. Before RabbitMQ 3.13, the log position can come
-// from outdated metrics, and so proves nothing.
+// from outdated metrics, and so proves nothing. Before 4.3, a new replica reports -1, which also stands for
+// an unknown position.
 func (e *Evaluator) mayHaveData(node NodeName, id QueueID) bool {
 	if slices.Contains(e.Node(node).WithoutData, id) {
 		return false

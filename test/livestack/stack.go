@@ -65,11 +65,12 @@ func NewExample(t *testing.T, dir, project string) *Stack {
 
 // Clone creates an empty stack with the same name and settings as original, but with its own project, state
 // and passphrase. This simulates a second clone of the repository on the same Docker engine. The clone
-// registers no cleanup.
+// removes no Docker objects when the test ends.
 func Clone(t *testing.T, original *Stack) *Stack {
 	t.Helper()
 	d, err := newNamedDeployment(t.Context(), original.Name, t.TempDir(), ".", maps.Clone(original.config))
 	require.NoError(t, err)
+	t.Cleanup(func() { d.Docker.Close() })
 	d.Cluster = d.Name
 	return &Stack{Deployment: d, t: t}
 }
@@ -99,6 +100,7 @@ func (s *Stack) Rename(name string) {
 
 func newStack(t *testing.T, d *Deployment) *Stack {
 	s := &Stack{Deployment: d, t: t}
+	t.Cleanup(func() { d.Docker.Close() })
 	CleanUp(t, s.removeDockerObjects)
 	return s
 }

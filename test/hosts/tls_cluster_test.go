@@ -29,6 +29,10 @@ import (
 // responseTimeout is how long a port may take to respond.
 const responseTimeout = 5 * time.Second
 
+// plainTextBalancerPorts are the default AMQP, management and statistics ports of a load balancer on several
+// hosts. The outputs of a stack with TLS list only the TLS ports.
+var plainTextBalancerPorts = []int{5670, 15670, topology.StatsPort}
+
 // TestHostsWithTLSOnly deploys a three-host stack that requires TLS, and renews its certificates. It then
 // allows plain-text connections, and forbids them again. Each of these two changes causes a rolling
 // restart.
@@ -92,9 +96,7 @@ func requireTLS(t *testing.T, c *cluster.Cluster, allowsPlainText bool) {
 		for _, b := range out.LoadBalancers {
 			if b.Host == host.Name {
 				requireMetrics(t, config, host.Address, topology.BalancerMetricsPort, topology.BalancerMetricsTLSPort)
-				// The outputs list the load balancer's TLS ports. Subtracting the offset gives the plain-text ports.
-				ports = append(ports, b.AMQPPort-livestack.TLSOffset, b.ManagementPort-livestack.TLSOffset,
-					b.StatsPort-livestack.TLSOffset)
+				ports = append(ports, plainTextBalancerPorts...)
 			}
 		}
 		for _, port := range ports {

@@ -151,8 +151,11 @@ func (f *Fake) ClientFor(host string) *engine.Client {
 	if f.Local {
 		address = "unix:///var/run/docker.sock"
 	}
+	// The idle pool is disabled, because it would keep the connection of a request that is canceled while it
+	// dials. DisableKeepAlives would also make the server close the pipe before it has read the request body.
+	transport := &http.Transport{DialContext: f.dial, MaxIdleConnsPerHost: -1}
 	docker, err := client.New(client.WithHost(address), client.WithAPIVersion(apiVersion),
-		client.WithDialContext(f.dial))
+		client.WithHTTPClient(&http.Client{Transport: transport}))
 	if err != nil {
 		panic(err) // The options are always valid.
 	}

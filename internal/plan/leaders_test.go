@@ -58,6 +58,20 @@ func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
 	}
 }
 
+func TestAScaleInTransfersTheLeadersBeforeItDrainsTheNode(t *testing.T) {
+	queue := quorum("orders", 1, 2, 3, 4)
+	queue.Leader = rabbit(4)
+
+	decision := plan.Plan(*serving(4, queue), desiredStack(plan.ScopeReconcile, 1, 2, 3))
+
+	var verbs []plan.Verb
+	for _, action := range decision.Actions {
+		assert.Equal(t, rabbit(4), action.Node)
+		verbs = append(verbs, action.Verb)
+	}
+	assert.Equal(t, []plan.Verb{plan.TransferLeadership, plan.DrainNode}, verbs)
+}
+
 func TestBalancedLeadersDifferByAtMostOne(t *testing.T) {
 	for _, leaders := range [][]int{{1, 1, 1, 1, 1, 1, 1}, {1, 1, 1, 1, 2, 2, 2, 3}, {1, 2, 3, 3}} {
 		state := serving(3, queuesLedBy(leaders...)...)

@@ -212,7 +212,12 @@ func (p *planner) removeFirstLeavingNode(leaving []Node, matches func(Node) bool
 	case node.State == Serving && len(PendingStops(p.State, node.Name)) > 0:
 		p.wait(PendingStops(p.State, node.Name)...)
 	case node.State == Serving:
-		p.try(p.drainLeaving(node.Name))
+		drain := p.drainLeaving(node.Name)
+		if len(p.Unmet(drain)) == 0 {
+			// A drain only stops the leaders, and the election that follows can take seconds.
+			p.transferLeadersFrom(node.Name)
+		}
+		p.try(drain)
 	case node.State == Maintenance:
 		hasReplicas := p.removeReplicas(node.Name)
 		if hasReplicas {

@@ -80,14 +80,20 @@ func (p *planner) stopNode(node NodeName) Action {
 }
 
 // drainLeaving drains a node that is leaving the cluster. All of its queues must already have enough
-// replicas on other nodes.
+// replicas on other nodes. No member may be stopping, because such a node still counts towards the majority.
 func (p *planner) drainLeaving(node NodeName) Action {
-	return Action{Verb: DrainNode, Node: node, Preconditions: p.enforced(
+	drain := Action{Verb: DrainNode, Node: node, Preconditions: p.enforced(
 		requires(IsLeaving, node), requires(IsServing, node),
 		RuleMajority.forNode(KeepsMajority, node),
 		RuleReplicas.forNode(QueuesKeepReplicaCount, node),
 		RuleDurableQueues.forNode(NoDurableQueues, node),
 	)}
+	for _, n := range p.Nodes {
+		if !n.Member.Is(false) {
+			drain.Preconditions = append(drain.Preconditions, requires(NotStopping, n.Name))
+		}
+	}
+	return drain
 }
 
 // stopLeaving stops RabbitMQ on a node that is leaving the cluster. The node's Erlang VM keeps running.

@@ -42,7 +42,7 @@ type Desired struct {
 	// HasBooted is true if RabbitMQ has finished booting in the container. It applies to [ScopeStop].
 	HasBooted bool `json:"cameUp,omitempty"`
 	// DrainOnly skips the leadership transfers before a stop. RabbitMQ's drain then stops the leaders, and
-	// their followers elect new ones.
+	// their followers elect new ones. It applies to [ScopeStop], so a scale-in always transfers the leaders.
 	DrainOnly bool `json:"drainOnly,omitempty"`
 	// StackHadData is true if the stack had data when the node's container was created. Such a node never
 	// forms a new cluster. It applies to [ScopeStart]. See [Action.MayBootstrap].

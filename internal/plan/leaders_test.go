@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"warren/internal/plan"
 )
@@ -70,6 +71,34 @@ func TestAScaleInTransfersTheLeadersBeforeItDrainsTheNode(t *testing.T) {
 		verbs = append(verbs, action.Verb)
 	}
 	assert.Equal(t, []plan.Verb{plan.TransferLeadership, plan.DrainNode}, verbs)
+}
+
+func TestAScaleInTransfersNoLeaderToAnotherLeavingNode(t *testing.T) {
+	queue := quorum("orders", 1, 2, 3, 4, 5)
+	queue.Leader = rabbit(4)
+	// Every node except rabbit5 leads a queue.
+	state := serving(5, append(queuesLedBy(1, 2, 3), queue)...)
+
+	decision := plan.Plan(*state, desiredStack(plan.ScopeReconcile, 1, 2, 3))
+
+	require.NotEmpty(t, decision.Actions)
+	assert.Equal(t, plan.TransferLeadership, decision.Actions[0].Verb)
+	assert.Equal(t, rabbit(1), decision.Actions[0].Target)
+}
+
+func TestAScaleInDoesNotDrainIfAnotherNodeBeginsToStopDuringTheTransfers(t *testing.T) {
+	queue := quorum("orders", 1, 2, 3, 4)
+	queue.Leader = rabbit(4)
+	state := serving(4, queue)
+	desired := desiredStack(plan.ScopeReconcile, 1, 2, 3)
+	actions := plan.Plan(*state, desired).Actions
+	require.Len(t, actions, 2)
+	drain := actions[1]
+
+	state.Nodes[1].Stopping = true
+
+	assert.Equal(t, []plan.Condition{{Predicate: plan.NotStopping, Node: rabbit(2)}},
+		plan.NewEvaluator(*state, desired).Unmet(drain))
 }
 
 func TestBalancedLeadersDifferByAtMostOne(t *testing.T) {

@@ -209,8 +209,6 @@ func (p *planner) removeFirstLeavingNode(leaving []Node, matches func(Node) bool
 	switch {
 	case node.Stopping && node.Running():
 		p.wait(requires(Stopped, node.Name))
-	case node.State == Serving && len(PendingStops(p.State, node.Name)) > 0:
-		p.wait(PendingStops(p.State, node.Name)...)
 	case node.State == Serving:
 		drain := p.drainLeaving(node.Name)
 		if len(p.Unmet(drain)) == 0 {

@@ -116,6 +116,10 @@ func (p *planner) leadershipTarget(q *Queue, leaderCounts map[NodeName]int) Node
 		if r.Node == q.Leader || !r.Available() || p.Node(r.Node).State != Serving {
 			continue
 		}
+		// A node that the same scale-in removes would have to transfer the leadership again.
+		if p.Desired.Scope == ScopeReconcile && !p.Desired.Contains(r.Node) {
+			continue
+		}
 		if target == "" || leaderCounts[r.Node] < leaderCounts[target] {
 			target = r.Node
 		}

@@ -85,9 +85,15 @@ func (p *planner) drainLeaving(node NodeName) Action {
 	drain := Action{Verb: DrainNode, Node: node, Preconditions: p.enforced(
 		requires(IsLeaving, node), requires(IsServing, node),
 		RuleMajority.forNode(KeepsMajority, node),
-		RuleReplicas.forNode(QueuesKeepReplicaCount, node),
+		RuleMajority.forNode(QueuesSurviveDrain, node),
 		RuleDurableQueues.forNode(NoDurableQueues, node),
 	)}
+	// A queue that is declared after this plan only has to keep its majority, and gets its new replica after the
+	// drain. The node attracts new queues until it is drained, so waiting for them might never end.
+	for _, queue := range p.ReplicasOn(node) {
+		drain.Preconditions = append(drain.Preconditions,
+			p.enforced(RuleReplicas.forQueue(QueueKeepsReplicaCount, node, queue))...)
+	}
 	for _, n := range p.Nodes {
 		if !n.Member.Is(false) {
 			drain.Preconditions = append(drain.Preconditions, requires(NotStopping, n.Name))

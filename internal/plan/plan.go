@@ -80,17 +80,15 @@ func (p *planner) try(a Action) bool {
 	return true
 }
 
-// expandPerQueue expands a condition on all the queues of a node into one condition for each queue that
-// does not meet it, so that the operator sees the queues' names.
+// expandPerQueue expands a [QueuesKeepMajority] condition into one condition for each queue that does not
+// meet it, so that the operator sees the queues' names.
 func (p *planner) expandPerQueue(c Condition) []Condition {
-	perQueue, ok := map[Predicate]Predicate{QueuesKeepMajority: QueueKeepsMajority,
-		QueuesKeepReplicaCount: QueueKeepsReplicaCount}[c.Predicate]
-	if !ok {
+	if c.Predicate != QueuesKeepMajority {
 		return []Condition{c}
 	}
 	var unmet []Condition
 	for _, id := range p.ReplicasOn(c.Node) {
-		if condition := c.Rule.forQueue(perQueue, c.Node, id); !p.Holds(condition) {
+		if condition := c.Rule.forQueue(QueueKeepsMajority, c.Node, id); !p.Holds(condition) {
 			unmet = append(unmet, condition)
 		}
 	}

@@ -63,6 +63,9 @@ const (
 	QueueKeepsMajority Predicate = "QueueKeepsMajority"
 	// QueuesKeepMajority holds if QueueKeepsMajority holds for every queue with a replica on Node.
 	QueuesKeepMajority Predicate = "QueuesKeepMajority"
+	// QueuesSurviveDrain holds if every quorum queue keeps a majority while its replica on Node is stopped.
+	// Unlike [KeepsMajority], it makes no exception for a queue with one or two voters.
+	QueuesSurviveDrain Predicate = "QueuesSurviveDrain"
 	// QueueCanGrow holds if Queue has a majority, and keeps it if a new replica becomes a voter before it has
 	// caught up.
 	QueueCanGrow Predicate = "QueueCanGrow"
@@ -83,10 +86,8 @@ const (
 	// its node is leaving or is not a member.
 	ReplicaUnneeded Predicate = "ReplicaUnneeded"
 	// QueueKeepsReplicaCount holds if Queue has the desired number of caught-up voters without its replica on
-	// Node, or if that replica is not online.
+	// Node, if that replica is not online, or if the queue has been deleted.
 	QueueKeepsReplicaCount Predicate = "QueueKeepsWanted"
-	// QueuesKeepReplicaCount holds if QueueKeepsReplicaCount holds for every queue with a replica on Node.
-	QueuesKeepReplicaCount Predicate = "QueuesKeepWanted"
 
 	// NoDurableQueues holds if no durable queue exists only on Node.
 	NoDurableQueues Predicate = "NothingDurable"
@@ -174,6 +175,7 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 	ClusterKeepsMajority: func(e *Evaluator, c Condition) bool { return e.ClusterHasMajority(c.Node) },
 	QueueKeepsMajority:   queuePredicate((*Evaluator).queueKeepsMajority),
 	QueuesKeepMajority:   allQueuesPredicate((*Evaluator).queueKeepsMajority),
+	QueuesSurviveDrain:   allQueuesPredicate(queueSurvivesDrain),
 	QueueCanGrow:         queuePredicate(queueCanGrow),
 	// Any replica on the node is a stale voter, unless its queue is half deleted, which means that the queue
 	// exists only in the metadata.
@@ -187,8 +189,7 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 	NoPendingPromotion:     queuePredicate(noPendingPromotion),
 	ReplicaCaughtUp:        queuePredicate(replicaCaughtUp),
 	ReplicaUnneeded:        queuePredicate(replicaUnneeded),
-	QueueKeepsReplicaCount: queuePredicate((*Evaluator).queueKeepsReplicaCount),
-	QueuesKeepReplicaCount: allQueuesPredicate((*Evaluator).queueKeepsReplicaCount),
+	QueueKeepsReplicaCount: queueKeepsReplicaCount,
 
 	NoDurableQueues: func(e *Evaluator, c Condition) bool {
 		return e.QueuesKnown && len(e.DurableQueuesOnlyOn(c.Node)) == 0
@@ -355,6 +356,14 @@ func (e *Evaluator) queueKeepsMajority(q *Queue, node NodeName) bool {
 	return q.Leader != "" && before.hasMajority() && after.voters > 0 && after.hasMajority()
 }
 
+func queueSurvivesDrain(_ *Evaluator, q *Queue, node NodeName) bool {
+	r, found := q.ReplicaOn(node)
+	if q.Type != Quorum || !found || !r.Online.Is(true) {
+		return true
+	}
+	return q.countVoters(func(n NodeName) bool { return n == node }).hasMajority()
+}
+
 func queueCanGrow(_ *Evaluator, q *Queue, _ NodeName) bool {
 	count := q.countVoters(noNode)
 	return q.Leader != "" && count.hasMajority() &&
@@ -384,9 +393,13 @@ func replicaUnneeded(e *Evaluator, q *Queue, node NodeName) bool {
 		(r.Lost || !e.Desired.Contains(node) || e.Node(node).Member.Is(false) || e.Node(node).HasData.Is(false))
 }
 
-func (e *Evaluator) queueKeepsReplicaCount(q *Queue, node NodeName) bool {
-	r, found := q.ReplicaOn(node)
-	return !found || !r.Online.Is(true) || e.countAvailable(q, node) >= e.DesiredReplicas(q)
+func queueKeepsReplicaCount(e *Evaluator, c Condition) bool {
+	q, exists := e.Queue(c.Queue)
+	if !exists {
+		return e.QueuesKnown
+	}
+	r, found := q.ReplicaOn(c.Node)
+	return !found || !r.Online.Is(true) || e.countAvailable(&q, c.Node) >= e.DesiredReplicas(&q)
 }
 
 // DurableQueuesOnlyOn returns the durable queues that exist only on the given node.

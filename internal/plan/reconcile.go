@@ -210,6 +210,10 @@ func (p *planner) removeFirstLeavingNode(leaving []Node, matches func(Node) bool
 	case node.Stopping && node.Running():
 		p.wait(requires(Stopped, node.Name))
 	case node.State == Serving:
+		hasIndispensable := p.removeIndispensableReplicas(node.Name)
+		if hasIndispensable {
+			return
+		}
 		drain := p.drainLeaving(node.Name)
 		if len(p.Unmet(drain)) == 0 {
 			// A drain only stops the leaders, and the election that follows can take seconds.
@@ -234,6 +238,25 @@ func (p *planner) removeFirstLeavingNode(leaving []Node, matches func(Node) bool
 	default:
 		p.wait(requires(IsServing, node.Name))
 	}
+}
+
+// removeIndispensableReplicas plans the removal of the replicas that a drain must not stop, and reports
+// whether the node has any. A queue that is moving its only replica has two voters. If the drain stopped one
+// of them, the queue would have no majority, and could not remove that voter either.
+func (p *planner) removeIndispensableReplicas(node NodeName) (found bool) {
+	leaderCounts := p.Leaders()
+	for i := range p.Queues {
+		q := &p.Queues[i]
+		if queueSurvivesDrain(p.Evaluator, q, node) {
+			continue
+		}
+		found = true
+		if to := p.leadershipTarget(q, leaderCounts); q.Leader == node && to != "" {
+			p.add(p.transfer(q, node, to))
+		}
+		p.try(p.removeReplica(q, node))
+	}
+	return found
 }
 
 // removeReplicas plans the removal of the replicas on a node, and reports whether the node still has any.

@@ -60,6 +60,7 @@ var conditionTexts = map[Predicate]string{
 	ClusterKeepsMajority: "a majority of the members is running without {node}",
 	QueueKeepsMajority:   "{queue} has a majority without its replica on {node}",
 	QueuesKeepMajority:   "all queues have a majority without their replicas on {node}",
+	QueuesSurviveDrain:   "all quorum queues have a majority while {node} is drained",
 	QueueCanGrow:         "{queue} keeps its majority when a new replica is added",
 	NoStaleVoter:         "no queue still lists a replica on {node}, which has lost its data",
 
@@ -69,7 +70,6 @@ var conditionTexts = map[Predicate]string{
 	ReplicaCaughtUp:        "the replica of {queue} on {node} has caught up and is a voter",
 	ReplicaUnneeded:        "the replica of {queue} on {node} is lost, or its node is leaving",
 	QueueKeepsReplicaCount: "{queue} has enough caught-up replicas without the one on {node}",
-	QueuesKeepReplicaCount: "all queues have enough caught-up replicas without those on {node}",
 
 	NoDurableQueues:    "no durable queue exists only on {node}",
 	NoReplicas:         "no queue has a replica on {node}",

@@ -205,6 +205,7 @@ func disabledFlags(t *testing.T, c *cluster.Cluster) []string {
 
 // testScale scales a stack from three nodes to five and back. One of the nodes is dead when it is removed.
 func testScale(t *testing.T, s *livestack.Stack, threeNodes *cluster.Cluster) {
+	const messages = 100
 	declareQuorumQueue(t, threeNodes, "asks-for-five", 5)
 	declareQuorumQueue(t, threeNodes, "asks-for-three", 3)
 	started := startTimes(t, threeNodes)
@@ -219,13 +220,21 @@ func testScale(t *testing.T, s *livestack.Stack, threeNodes *cluster.Cluster) {
 			Name: "stream-on-one-that-leaves", Type: topology.StreamQueue, Node: "rabbit@rabbit5",
 		}
 		require.NoError(t, stream.Declare(t.Context(), fiveNodes))
+		// While its only replica moves, this queue has two voters, and needs both of them for a majority.
+		single := traffic.Queue{Name: "asks-for-one", Type: "quorum", Replicas: 1, Node: "rabbit@rabbit4"}
+		require.NoError(t, single.Declare(t.Context(), fiveNodes))
+		publishMany(t, fiveNodes, single.Name, messages, 1<<10)
+		requireMembers(t, fiveNodes, single.Name, 1)
+		declared, err := fiveNodes.Queue(t.Context(), traffic.VHost, single.Name)
+		require.NoError(t, err)
+		require.Equal(t, []string{single.Node}, declared.Members)
 
 		t.Log("a node with the only copy of a queue cannot be removed, and nothing is changed")
 		classic := traffic.Queue{Name: "lives-alone", Type: "classic", Node: "rabbit@rabbit4"}
 		require.NoError(t, classic.Declare(t.Context(), fiveNodes))
 		publish(t, fiveNodes, classic.Name)
 		s.Configure(map[string]any{"warren:nodes": 3})
-		_, err := s.Up(t.Context())
+		_, err = s.Up(t.Context())
 		require.ErrorContains(t, err, "rabbit@rabbit4 cannot leave the cluster: it has the only copy of")
 		assert.ErrorContains(t, err, "lives-alone")
 		servers, err := fiveNodes.Servers(t.Context())
@@ -246,6 +255,9 @@ func testScale(t *testing.T, s *livestack.Stack, threeNodes *cluster.Cluster) {
 	} {
 		requireMembers(t, threeNodes, queue, 3)
 	}
+	requireMembers(t, threeNodes, "asks-for-one", 1)
+	requireMessages(t, threeNodes, "asks-for-one", messages)
+	require.NoError(t, traffic.Queue{Name: "asks-for-one"}.Delete(t.Context(), threeNodes))
 	requireNoTrace(t, s, threeNodes, "rabbit4", "rabbit5")
 	assert.Equal(t, started, startTimes(t, threeNodes), "no node that stayed was restarted")
 	livetest.AssertNoRepairs(t, threeNodes)

@@ -39,6 +39,19 @@ func (p *planner) join() {
 		p.removeOrphanedReplicas()
 		p.restartProcessesOn(self)
 	}
+	if len(p.Waiting) > 0 {
+		p.reviveAfterInterruptedScaleIn()
+	}
+}
+
+// reviveAfterInterruptedScaleIn revives the leaving nodes that are drained. A queue may need their replicas
+// for its majority, and the reconcile job, which drains them again, only runs after the join jobs.
+func (p *planner) reviveAfterInterruptedScaleIn() {
+	for _, n := range p.LeavingNodes() {
+		if n.State == Maintenance && !n.Stopping {
+			p.add(p.revive(n.Name))
+		}
+	}
 }
 
 // noticeMajorityLost adds a notice if the cluster has no majority, and there are at least as many empty

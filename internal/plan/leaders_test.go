@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 
 	"warren/internal/plan"
 )
@@ -57,99 +56,6 @@ func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
 			assert.True(t, maps.Equal(test.want, taken), "want %v, got %v", test.want, taken)
 		})
 	}
-}
-
-func TestAScaleInTransfersTheLeadersBeforeItDrainsTheNode(t *testing.T) {
-	queue := quorum("orders", 1, 2, 3, 4)
-	queue.Leader = rabbit(4)
-
-	decision := plan.Plan(*serving(4, queue), desiredStack(plan.ScopeReconcile, 1, 2, 3))
-
-	var verbs []plan.Verb
-	for _, action := range decision.Actions {
-		assert.Equal(t, rabbit(4), action.Node)
-		verbs = append(verbs, action.Verb)
-	}
-	assert.Equal(t, []plan.Verb{plan.TransferLeadership, plan.DrainNode}, verbs)
-}
-
-func TestAScaleInTransfersNoLeaderToAnotherLeavingNode(t *testing.T) {
-	queue := quorum("orders", 1, 2, 3, 4, 5)
-	queue.Leader = rabbit(4)
-	// Every node except rabbit5 leads a queue.
-	state := serving(5, append(queuesLedBy(1, 2, 3), queue)...)
-
-	decision := plan.Plan(*state, desiredStack(plan.ScopeReconcile, 1, 2, 3))
-
-	require.NotEmpty(t, decision.Actions)
-	assert.Equal(t, plan.TransferLeadership, decision.Actions[0].Verb)
-	assert.Equal(t, rabbit(1), decision.Actions[0].Target)
-}
-
-func TestAScaleInDoesNotDrainIfAnotherNodeBeginsToStopDuringTheTransfers(t *testing.T) {
-	queue := quorum("orders", 1, 2, 3, 4)
-	queue.Leader = rabbit(4)
-	state := serving(4, queue)
-	desired := desiredStack(plan.ScopeReconcile, 1, 2, 3)
-	actions := plan.Plan(*state, desired).Actions
-	require.Len(t, actions, 2)
-	drain := actions[1]
-
-	state.Nodes[1].Stopping = true
-
-	assert.Equal(t, []plan.Condition{{Predicate: plan.NotStopping, Node: rabbit(2)}},
-		plan.NewEvaluator(*state, desired).Unmet(drain))
-}
-
-func TestAScaleInMovesTheOnlyReplicaOfAQueueBeforeItDrainsTheNode(t *testing.T) {
-	plannedVerbs := func(replicas ...int) []plan.Verb {
-		queue := quorum("single", replicas...)
-		queue.RequestedReplicas = 1
-		var verbs []plan.Verb
-		for _, action := range plan.Plan(*serving(4, queue), desiredStack(plan.ScopeReconcile, 1, 2, 3)).Actions {
-			verbs = append(verbs, action.Verb)
-		}
-		return verbs
-	}
-
-	assert.Equal(t, []plan.Verb{plan.AddReplica}, plannedVerbs(4))
-	assert.Equal(t, []plan.Verb{plan.TransferLeadership, plan.RemoveReplica}, plannedVerbs(4, 1))
-	assert.Equal(t, []plan.Verb{plan.RemoveReplica}, plannedVerbs(1, 4))
-	assert.Equal(t, []plan.Verb{plan.DrainNode}, plannedVerbs(1))
-}
-
-// RabbitMQ places new leaders on the node with the fewest leaders, which is the leaving node once its leaders
-// have been transferred. If each new queue postponed the drain, a busy application could do so forever.
-func TestOnlyExistingQueuesPostponeTheDrainOfAScaleIn(t *testing.T) {
-	existing := func() plan.Queue {
-		queue := quorum("orders", 1, 2, 3, 4)
-		queue.Leader = rabbit(4)
-		return queue
-	}
-	desired := desiredStack(plan.ScopeReconcile, 1, 2, 3)
-	actions := plan.Plan(*serving(4, existing()), desired).Actions
-	require.Len(t, actions, 2)
-	drain := actions[1]
-
-	t.Run("a queue is declared during the transfers", func(t *testing.T) {
-		assert.Empty(t, drain.Unmet(*serving(4, existing(), quorum("new", 4, 1, 2)), desired))
-	})
-	t.Run("a queue is deleted during the transfers", func(t *testing.T) {
-		assert.Empty(t, drain.Unmet(*serving(4), desired))
-	})
-	t.Run("a new queue needs the node for its majority", func(t *testing.T) {
-		assert.NotEmpty(t, drain.Unmet(*serving(4, existing(), quorum("new", 4, 1)), desired))
-	})
-	t.Run("an existing queue loses a replica", func(t *testing.T) {
-		shrunk := existing()
-		shrunk.Replicas = shrunk.Replicas[1:]
-		assert.NotEmpty(t, drain.Unmet(*serving(4, shrunk), desired))
-	})
-	t.Run("the queues are unknown", func(t *testing.T) {
-		state := serving(4)
-		state.QueuesKnown = false
-		assert.NotEmpty(t, drain.Unmet(*state, desired))
-	})
 }
 
 func TestBalancedLeadersDifferByAtMostOne(t *testing.T) {

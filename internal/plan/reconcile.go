@@ -44,6 +44,10 @@ func (p *planner) reconcile() {
 	}
 	if !p.hasPendingWork() {
 		p.startLeavingNodes(leaving)
+		p.reviveForMajority()
+	}
+	if !p.hasPendingWork() {
+		p.removeStoppedReplicas()
 	}
 	if !p.hasPendingWork() {
 		// Leaving nodes that are down are removed right away. Those that are up are removed in the next step,
@@ -129,6 +133,45 @@ func (p *planner) startLeavingNodes(leaving []Node) {
 			p.try(p.startApp(n.Name))
 		}
 	}
+}
+
+// removeStoppedReplicas removes the replicas that a drain has stopped from the queues that still have to
+// grow, such as a queue that was declared just before the drain. Two of three voters cannot add a fourth.
+func (p *planner) removeStoppedReplicas() {
+	for i := range p.Queues {
+		q := &p.Queues[i]
+		node := p.drainedLeavingNode(q)
+		if node != "" && p.countReplicasOnStack(q) < p.DesiredReplicas(q) {
+			p.try(p.removeReplica(q, node))
+		}
+	}
+}
+
+// reviveForMajority revives a leaving node if a queue has no majority without the replica that the node's
+// drain has stopped. Such a queue cannot remove the replica. The node is drained again later.
+func (p *planner) reviveForMajority() {
+	mayBeOnline := func(r Replica) bool { return !r.Online.Is(false) }
+	for i := range p.Queues {
+		q := &p.Queues[i]
+		if node := p.drainedLeavingNode(q); node != "" && !q.countVotersFunc(mayBeOnline).hasMajority() {
+			p.try(p.revive(node))
+			return
+		}
+	}
+}
+
+// drainedLeavingNode returns a drained, leaving node on which the replica of a quorum queue is stopped, or an
+// empty name if there is none.
+func (p *planner) drainedLeavingNode(q *Queue) NodeName {
+	if q.Type != Quorum {
+		return ""
+	}
+	for _, r := range q.Replicas {
+		if r.Online.Is(false) && p.Node(r.Node).State == Maintenance && !p.Desired.Contains(r.Node) {
+			return r.Node
+		}
+	}
+	return ""
 }
 
 // growQueues adds the missing replicas of queues and streams on the stack's nodes. It adds one replica per
@@ -244,19 +287,23 @@ func (p *planner) removeFirstLeavingNode(leaving []Node, matches func(Node) bool
 // whether the node has any. A queue that is moving its only replica has two voters. If the drain stopped one
 // of them, the queue would have no majority, and could not remove that voter either.
 func (p *planner) removeIndispensableReplicas(node NodeName) (found bool) {
-	leaderCounts := p.Leaders()
+	var queues []*Queue
 	for i := range p.Queues {
-		q := &p.Queues[i]
-		if queueSurvivesDrain(p.Evaluator, q, node) {
-			continue
+		if q := &p.Queues[i]; !queueSurvivesDrain(p.Evaluator, q, node) {
+			queues = append(queues, q)
 		}
-		found = true
+	}
+	// Consecutive transfers are carried out in one call.
+	leaderCounts := p.Leaders()
+	for _, q := range queues {
 		if to := p.leadershipTarget(q, leaderCounts); q.Leader == node && to != "" {
 			p.add(p.transfer(q, node, to))
 		}
+	}
+	for _, q := range queues {
 		p.try(p.removeReplica(q, node))
 	}
-	return found
+	return len(queues) > 0
 }
 
 // removeReplicas plans the removal of the replicas on a node, and reports whether the node still has any.

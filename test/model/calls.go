@@ -31,7 +31,10 @@ func (w *world) call(a plan.Action, want stackConfig) error {
 	case plan.DrainNode:
 		return n.ifRunning(func() { w.drain(n) })
 	case plan.ReviveNode:
-		return n.ifRunning(func() { n.container.maintenance = false })
+		return n.ifRunning(func() {
+			n.container.maintenance = false
+			n.restartReplicas()
+		})
 	case plan.RestartProcesses:
 		return n.ifRunning(n.restartReplicas)
 	case plan.StartApp:
@@ -125,7 +128,7 @@ func (n *node) restartReplicas() {
 	}
 }
 
-// drain closes a node's listeners and transfers its leaders.
+// drain closes a node's listeners, transfers its leaders, and stops its replicas of quorum queues.
 func (w *world) drain(n *node) {
 	n.container.maintenance = true
 	cl := n.volume.cluster
@@ -143,6 +146,11 @@ func (w *world) drain(n *node) {
 				q.term++
 				break
 			}
+		}
+	}
+	for _, q := range cl.queues {
+		if r := q.replicaOn(n); r != nil && q.kind == plan.Quorum {
+			r.crashedIn, r.crashedAt = n.container, n.container.generation
 		}
 	}
 }

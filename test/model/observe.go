@@ -151,7 +151,7 @@ func (q *queue) observe() plan.Queue {
 			p.CaughtUp = p.Online
 		case observed.Leader != "":
 			p.CaughtUp = plan.Known(q.caughtUp(r))
-			p.Lost = r.node.up() && !r.online(q)
+			p.Lost = r.node.serving() && !r.online(q)
 		}
 		p.RestartFailed = r.restartFailed
 		observed.Replicas = append(observed.Replicas, p)

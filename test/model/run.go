@@ -369,7 +369,9 @@ func (w *simulation) justified(r plan.Refusal, want stackConfig) bool {
 	case plan.RAMWithKhepri:
 		return !w.mnesia
 	case plan.TypeChange:
-		return w.mnesia && n.hasData() && main.members[n] != want.typeOf(n)
+		// Without the node's agent, nothing proves that its volume is empty.
+		mayHaveData := n.hasData() || n.volume != nil && !n.agentUp()
+		return w.mnesia && mayHaveData && main.members[n] != want.typeOf(n)
 	case plan.CookieChange:
 		return n.container != nil && n.container.cookie != want.cookie
 	case plan.ForeignStack:

@@ -98,8 +98,9 @@ type entry struct{ term, message int }
 type replica struct {
 	node  *node
 	voter bool
-	// crashedIn is the container in which the replica has crashed, and crashedAt is that container's generation
-	// at the time. The replica keeps its data, and runs again when it or its node is restarted.
+	// crashedIn is the container in which the replica has crashed or been stopped by a drain, and crashedAt is
+	// that container's generation at the time. The replica keeps its data, and runs again when it or its node is
+	// restarted.
 	crashedIn *container
 	crashedAt int
 	// restartFailed is true if the replica was restarted after it had lost its data.

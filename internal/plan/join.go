@@ -1,5 +1,7 @@
 package plan
 
+import "slices"
+
 // join makes the job's own node (self) a healthy member, which means that it is serving, is in the right
 // cluster, and has all its replicas. It does nothing to a node that is being stopped.
 func (p *planner) join() {
@@ -44,14 +46,17 @@ func (p *planner) join() {
 	}
 }
 
-// reviveAfterInterruptedScaleIn revives the leaving nodes that are drained. A queue may need their replicas
-// for its majority, and the reconcile job, which drains them again, only runs after the join jobs.
+// reviveAfterInterruptedScaleIn revives a drained, leaving node that a queue needs for its majority, because
+// the next reconcile job only runs after the join jobs. It leaves any other node drained. The reconcile job
+// of an interrupted deployment may still be running, and would drain that node again.
 func (p *planner) reviveAfterInterruptedScaleIn() {
-	for _, n := range p.LeavingNodes() {
-		if n.State == Maintenance && !n.Stopping {
-			p.add(p.revive(n.Name))
-		}
+	if !slices.ContainsFunc(p.LeavingNodes(), func(n Node) bool { return n.State == Maintenance }) {
+		return
 	}
+	if p.waitIfQueuesUnknown() {
+		return
+	}
+	p.reviveForMajority()
 }
 
 // noticeMajorityLost adds a notice if the cluster has no majority, and there are at least as many empty

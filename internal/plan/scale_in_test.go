@@ -123,6 +123,16 @@ func TestAScaleInContinuesIfAQueueWasDeclaredJustBeforeTheDrain(t *testing.T) {
 	assert.Equal(t, plan.ReviveNode, firstAction(1, 1).Verb, "one of two voters is not a majority")
 }
 
+func TestAJoinLeavesANodeDrainedThatNoQueueNeeds(t *testing.T) {
+	state := serving(4, quorum("orders", 2, 3, 1))
+	state.Nodes[0].State = plan.Starting
+	state.Nodes[3].State = plan.Maintenance
+	desired := desiredStack(plan.ScopeJoin, 1, 2, 3)
+	desired.Self = rabbit(1)
+
+	assert.Empty(t, plan.Plan(*state, desired).Actions)
+}
+
 func TestAJoinRevivesALeavingNodeThatAQueueNeedsForItsMajority(t *testing.T) {
 	queue := quorum("orders", 1, 2, 3, 4)
 	for i := range queue.Replicas {

@@ -46,11 +46,12 @@ func (p *planner) join() {
 	}
 }
 
-// reviveAfterInterruptedScaleIn revives a drained, leaving node that a queue needs for its majority, because
-// the next reconcile job only runs after the join jobs. It leaves any other node drained. The reconcile job
-// of an interrupted deployment may still be running, and would drain that node again.
+// reviveAfterInterruptedScaleIn revives a drained member that a queue needs for its majority, because the
+// next reconcile job only runs after the join jobs. The member may still be leaving, or may have been added
+// back to the stack. Any other node stays drained, because the reconcile job of an interrupted deployment may
+// still be running, and would drain that node again.
 func (p *planner) reviveAfterInterruptedScaleIn() {
-	if !slices.ContainsFunc(p.LeavingNodes(), func(n Node) bool { return n.State == Maintenance }) {
+	if !slices.ContainsFunc(p.Nodes, func(n Node) bool { return n.State == Maintenance }) {
 		return
 	}
 	if p.waitIfQueuesUnknown() {

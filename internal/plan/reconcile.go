@@ -140,34 +140,35 @@ func (p *planner) startLeavingNodes(leaving []Node) {
 func (p *planner) removeStoppedReplicas() {
 	for i := range p.Queues {
 		q := &p.Queues[i]
-		node := p.drainedLeavingNode(q)
-		if node != "" && p.countReplicasOnStack(q) < p.DesiredReplicas(q) {
+		node := p.drainedMember(q)
+		if node != "" && !p.Desired.Contains(node) && p.countReplicasOnStack(q) < p.DesiredReplicas(q) {
 			p.try(p.removeReplica(q, node))
 		}
 	}
 }
 
-// reviveForMajority revives a leaving node if a queue has no majority without the replica that the node's
-// drain has stopped. Such a queue cannot remove the replica. The node is drained again later.
+// reviveForMajority revives a node if a queue has no majority without the replica that the node's drain has
+// stopped. Such a queue cannot remove the replica. A leaving node is drained again later.
 func (p *planner) reviveForMajority() {
 	mayBeOnline := func(r Replica) bool { return !r.Online.Is(false) }
 	for i := range p.Queues {
 		q := &p.Queues[i]
-		if node := p.drainedLeavingNode(q); node != "" && !q.countVotersFunc(mayBeOnline).hasMajority() {
+		if node := p.drainedMember(q); node != "" && !q.countVotersFunc(mayBeOnline).hasMajority() {
 			p.try(p.revive(node))
 			return
 		}
 	}
 }
 
-// drainedLeavingNode returns a drained, leaving node on which the replica of a quorum queue is stopped, or an
-// empty name if there is none.
-func (p *planner) drainedLeavingNode(q *Queue) NodeName {
+// drainedMember returns a drained member on which the replica of a quorum queue is stopped, or an empty name
+// if there is none. A node that is drained in order to leave another cluster does not count, because its
+// replica is lost.
+func (p *planner) drainedMember(q *Queue) NodeName {
 	if q.Type != Quorum {
 		return ""
 	}
 	for _, r := range q.Replicas {
-		if r.Online.Is(false) && p.Node(r.Node).State == Maintenance && !p.Desired.Contains(r.Node) {
+		if n := p.Node(r.Node); r.Online.Is(false) && n.State == Maintenance && p.MayBeMember(n) {
 			return r.Node
 		}
 	}

@@ -133,19 +133,42 @@ func TestAJoinLeavesANodeDrainedThatNoQueueNeeds(t *testing.T) {
 	assert.Empty(t, plan.Plan(*state, desired).Actions)
 }
 
-func TestAJoinRevivesALeavingNodeThatAQueueNeedsForItsMajority(t *testing.T) {
-	queue := quorum("orders", 1, 2, 3, 4)
-	for i := range queue.Replicas {
-		queue.Replicas[i].Online, queue.Replicas[i].CaughtUp = plan.Known(i < 2), plan.Known(false)
+func TestAJoinRevivesADrainedMemberThatAQueueNeedsForItsMajority(t *testing.T) {
+	// drained returns a cluster whose queue has no majority while rabbit4 is drained.
+	drained := func() *plan.State {
+		queue := quorum("orders", 1, 2, 3, 4)
+		for i := range queue.Replicas {
+			queue.Replicas[i].Online, queue.Replicas[i].CaughtUp = plan.Known(i < 2), plan.Known(false)
+		}
+		state := serving(4, queue)
+		state.Nodes[3].State = plan.Maintenance
+		return state
 	}
-	state := serving(4, queue)
-	state.Nodes[3].State = plan.Maintenance
-	desired := desiredStack(plan.ScopeJoin, 1, 2, 3)
-	desired.Self = rabbit(1)
+	revivedNodes := func(state *plan.State, stack ...int) (nodes []plan.NodeName) {
+		desired := desiredStack(plan.ScopeJoin, stack...)
+		desired.Self = rabbit(1)
+		for _, action := range plan.Plan(*state, desired).Actions {
+			if action.Verb == plan.ReviveNode {
+				nodes = append(nodes, action.Node)
+			}
+		}
+		return nodes
+	}
 
-	actions := plan.Plan(*state, desired).Actions
-
-	require.NotEmpty(t, actions)
-	assert.Equal(t, plan.ReviveNode, actions[0].Verb)
-	assert.Equal(t, rabbit(4), actions[0].Node)
+	t.Run("the node is leaving", func(t *testing.T) {
+		assert.Equal(t, []plan.NodeName{rabbit(4)}, revivedNodes(drained(), 1, 2, 3))
+	})
+	t.Run("the node was added back to the stack", func(t *testing.T) {
+		assert.Equal(t, []plan.NodeName{rabbit(4)}, revivedNodes(drained(), 1, 2, 3, 4))
+	})
+	t.Run("the node is stopping", func(t *testing.T) {
+		state := drained()
+		state.Nodes[3].Stopping = true
+		assert.Empty(t, revivedNodes(state, 1, 2, 3, 4))
+	})
+	t.Run("the node is drained in order to leave another cluster", func(t *testing.T) {
+		state := drained()
+		state.Nodes[3].ClusterID = plan.Known("another")
+		assert.Empty(t, revivedNodes(state, 1, 2, 3, 4))
+	})
 }

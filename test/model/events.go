@@ -143,7 +143,8 @@ func (w *simulation) stepClients() {
 func (w *simulation) declare(main *cluster) {
 	var candidates []*node
 	for _, n := range w.nodes {
-		if n.serving() && n.volume.cluster == main {
+		// RabbitMQ places no queue on a node that was removed from the cluster during a partition.
+		if n.serving() && n.volume.cluster == main && main.has(n) {
 			candidates = append(candidates, n)
 		}
 	}

@@ -174,7 +174,8 @@ func (w *simulation) attempt(a plan.Action, l *loop) error {
 	case outcome == 2 && !neverFails:
 		_ = w.call(a, l.want)
 		return errInterrupted
-	case outcome == 3 && !neverFails && n != nil && n.container != nil:
+	// The agent moves the data itself, so that call cannot take effect after it has returned.
+	case outcome == 3 && !neverFails && a.Verb != plan.SetDataAside && n != nil && n.container != nil:
 		w.hang(a, l, n)
 		return errors.New("hangs")
 	default:

@@ -195,8 +195,10 @@ func (w *simulation) keepMembers() {
 func (w *simulation) awaitDeployment() {
 	for range maxSettlingSteps {
 		w.stepDeployment()
-		w.stepBackground()
 		d := w.deploying
+		if d.state == running { // A refusal is checked against the state in which it was made.
+			w.stepBackground()
+		}
 		if w.violation != "" || d.state != running {
 			return
 		}

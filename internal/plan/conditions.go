@@ -114,10 +114,19 @@ func (p *planner) stopLeaving(node NodeName) Action {
 	)}
 }
 
-// revive takes a node out of maintenance mode.
+// revive takes a node out of maintenance mode, unless the node was drained in order to stop.
 func (p *planner) revive(node NodeName) Action {
-	return Action{Verb: ReviveNode, Node: node,
-		Preconditions: []Condition{requires(Drained, node), requires(NotStopping, node)}}
+	a := p.undoDrain(node)
+	a.Preconditions = append(a.Preconditions, requires(NotStopping, node))
+	return a
+}
+
+// undoDrain takes a node out of maintenance mode. Like a boot, this starts an empty voter for each replica
+// whose data the node has lost.
+func (p *planner) undoDrain(node NodeName) Action {
+	return Action{Verb: ReviveNode, Node: node, Preconditions: p.enforced(
+		requires(Drained, node), RuleOnlyCopy.forNode(EmptyVotersHarmless, node),
+	)}
 }
 
 func (p *planner) startApp(node NodeName) Action {

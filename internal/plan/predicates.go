@@ -41,8 +41,8 @@ const (
 	WithoutQueues Predicate = "WithoutQueues"
 	// RaftNotRestarting holds unless RabbitMQ itself is restarting a Raft system of Node.
 	RaftNotRestarting Predicate = "RaftNotRestarting"
-	// EmptyVotersHarmless holds if the empty voters that a boot of Node would start cannot overrule a replica
-	// that has data. See [Node.WithoutData].
+	// EmptyVotersHarmless holds if the empty voters that Node would start when it boots or is revived cannot
+	// overrule a replica that has data. See [Node.WithoutData].
 	EmptyVotersHarmless Predicate = "EmptyVotersHarmless"
 	// RestartSettled holds unless replicas or virtual hosts on Node have only just been restarted.
 	RestartSettled Predicate = "RestartSettled"

@@ -137,12 +137,13 @@ func (p *planner) startLeavingNodes(leaving []Node) {
 
 // removeStoppedReplicas removes the replicas that a drain has stopped from the queues that still have to
 // grow, such as a queue that was declared just before the drain. Two of three voters cannot add a fourth.
+// All nodes of the stack must be serving, so that any drained member is leaving.
 func (p *planner) removeStoppedReplicas() {
 	for i := range p.Queues {
 		q := &p.Queues[i]
-		node := p.drainedMember(q)
-		if node != "" && !p.Desired.Contains(node) && p.countReplicasOnStack(q) < p.DesiredReplicas(q) {
-			p.try(p.removeReplica(q, node))
+		drained := p.drainedMembers(q)
+		if len(drained) > 0 && p.countReplicasOnStack(q) < p.DesiredReplicas(q) {
+			p.try(p.removeReplica(q, drained[0]))
 		}
 	}
 }
@@ -153,26 +154,28 @@ func (p *planner) reviveForMajority() {
 	mayBeOnline := func(r Replica) bool { return !r.Online.Is(false) }
 	for i := range p.Queues {
 		q := &p.Queues[i]
-		if node := p.drainedMember(q); node != "" && !q.countVotersFunc(mayBeOnline).hasMajority() {
-			p.try(p.revive(node))
-			return
+		if q.countVotersFunc(mayBeOnline).hasMajority() {
+			continue
+		}
+		for _, node := range p.drainedMembers(q) {
+			revived := p.try(p.revive(node))
+			if revived {
+				return
+			}
 		}
 	}
 }
 
-// drainedMember returns a drained member on which the replica of a quorum queue is stopped, or an empty name
-// if there is none. A node that is drained in order to leave another cluster does not count, because its
-// replica is lost.
-func (p *planner) drainedMember(q *Queue) NodeName {
+// drainedMembers returns the drained members on which the replica of a quorum queue is stopped. A node that
+// is drained in order to leave another cluster does not count, because its replica is lost.
+func (p *planner) drainedMembers(q *Queue) []NodeName {
 	if q.Type != Quorum {
-		return ""
+		return nil
 	}
-	for _, r := range q.Replicas {
-		if n := p.Node(r.Node); r.Online.Is(false) && n.State == Maintenance && p.MayBeMember(n) {
-			return r.Node
-		}
-	}
-	return ""
+	return q.nodes(func(r Replica) bool {
+		n := p.Node(r.Node)
+		return r.Online.Is(false) && n.State == Maintenance && p.MayBeMember(n)
+	})
 }
 
 // growQueues adds the missing replicas of queues and streams on the stack's nodes. It adds one replica per

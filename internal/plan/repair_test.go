@@ -216,3 +216,40 @@ func TestEmptyVotersCannotOverruleData(t *testing.T) {
 	assert.True(t, plan.NewEvaluator(*crashed(false, 2, 3), deployment).NeedsRepairBeforeStop(stop, rabbit(3)))
 	assert.False(t, plan.NewEvaluator(*crashed(false, 3), deployment).NeedsRepairBeforeStop(stop, rabbit(3)))
 }
+
+func TestANodeIsNotRevivedIfItsEmptyVoterCouldOverruleData(t *testing.T) {
+	drain := func(n *plan.Node) { n.State = plan.Maintenance }
+	revivedNodes := func(state *plan.State, desired plan.Desired) (nodes []plan.NodeName) {
+		for _, action := range plan.Plan(*state, desired).Actions {
+			if action.Verb == plan.ReviveNode {
+				nodes = append(nodes, action.Node)
+			}
+		}
+		return nodes
+	}
+	ownJoin := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3)
+	otherJoin := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 1)
+
+	for name, desired := range map[string]plan.Desired{
+		"its join job":            ownJoin,
+		"another node's join job": otherJoin,
+		"the reconcile job":       desiredStack(plan.ScopeReconcile, 1, 2, 3),
+		"a scale-in":              desiredStack(plan.ScopeReconcile, 1, 2),
+		"a stop that yields":      withSelf(desiredStack(plan.ScopeStop, 1, 2, 3), 3),
+	} {
+		t.Run(name, func(t *testing.T) {
+			state := withNodes(emptied(2, 3), drain, 2, 3)
+			state.Nodes[0].Unreachable = desired.Self == rabbit(1) // A join only revives others while it waits.
+			assert.Empty(t, revivedNodes(state, desired))
+		})
+	}
+	t.Run("the other replicas have a majority", func(t *testing.T) {
+		assert.Equal(t, []plan.NodeName{rabbit(3)}, revivedNodes(withNodes(emptied(3), drain, 3), ownJoin))
+	})
+	t.Run("another drained node still has its data", func(t *testing.T) {
+		state := withNodes(emptied(2, 3), drain, 2, 3)
+		state.Nodes[0].Unreachable = true
+		state.Nodes[2].WithoutData = nil
+		assert.Equal(t, []plan.NodeName{rabbit(3)}, revivedNodes(state, otherJoin))
+	})
+}

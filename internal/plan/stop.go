@@ -34,7 +34,7 @@ func (p *planner) stop() {
 	case p.Desired.DeadlinePassed || len(p.Unmet(p.stopNode(self.Name))) == 0:
 		p.add(p.uncheckedAfterDeadline(p.stopNode(self.Name)))
 	case p.mustYield(self):
-		p.add(Action{Verb: ReviveNode, Node: self.Name, Preconditions: []Condition{requires(Drained, self.Name)}})
+		p.try(p.undoDrain(self.Name))
 		p.try(p.stopNode(self.Name))
 	default:
 		p.try(p.stopNode(self.Name))

@@ -92,10 +92,7 @@ func (b *Bench) measureRecovery(ctx context.Context, data clusterContents) error
 		if err := step.run(); err != nil {
 			return fmt.Errorf("%s: %w", step.metric.Name, err)
 		}
-		if err := waitRecovered(ctx, c); err != nil {
-			return fmt.Errorf("%s: %w", step.metric.Name, err)
-		}
-		if err := data.waitForClients(ctx); err != nil {
+		if err := data.waitUntilBack(ctx, c); err != nil {
 			return fmt.Errorf("%s: %w", step.metric.Name, err)
 		}
 		took := time.Since(began).Seconds()

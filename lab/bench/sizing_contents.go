@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
 
+	"warren/internal/plan"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -27,8 +28,8 @@ type clusterContents interface {
 	fmt.Stringer
 	// fill creates the messages, queues or connections in the cluster.
 	fill(context.Context, *cluster.Cluster, logFunc) error
-	// waitForClients waits until the clients have recovered.
-	waitForClients(context.Context) error
+	// waitUntilBack waits until all replicas and clients are back.
+	waitUntilBack(context.Context, *cluster.Cluster) error
 	// countLost consumes the remaining messages and returns the number of confirmed messages that are missing.
 	countLost(context.Context, *cluster.Cluster, logFunc) (int, error)
 }
@@ -54,7 +55,9 @@ func (b backlog) String() string {
 	return fmt.Sprintf("%s messages of %s B", report.Number(b.messages), report.Number(b.size))
 }
 
-func (backlog) waitForClients(context.Context) error { return nil }
+func (backlog) waitUntilBack(ctx context.Context, c *cluster.Cluster) error {
+	return waitRecovered(ctx, c)
+}
 
 // window returns the maximum number of messages in flight: as many as fit into 16 MiB, but at most 2,000.
 func (b backlog) window() int { return min(2000, 16<<20/b.size) }
@@ -227,10 +230,20 @@ func (cs *connections) holdConnection(ctx context.Context, connected func()) err
 	})
 }
 
-func (cs *connections) waitForClients(ctx context.Context) error {
-	return wait.Within(ctx, 2*stallTimeout, time.Second, "the clients", func(context.Context) error {
+// waitUntilBack does not wait for a healthy cluster. The clients of a restarted node move to the other nodes
+// and stay there, so a node can remain at its connection limit, which makes it unhealthy.
+func (cs *connections) waitUntilBack(ctx context.Context, c *cluster.Cluster) error {
+	const goal = "the clients and replicas"
+	return wait.Within(ctx, 2*stallTimeout, time.Second, goal, func(ctx context.Context) error {
 		if open := int(cs.openCount.Load()); open < cs.clientCount {
-			return fmt.Errorf("%d of %d are connected", open, cs.clientCount)
+			return fmt.Errorf("%d of %d clients are connected", open, cs.clientCount)
+		}
+		state, err := c.ObserveFromNode(ctx, c.Nodes()[0])
+		if err != nil {
+			return err
+		}
+		if damage := plan.FindDamage(state, c.Desired()); len(damage) > 0 {
+			return errors.New(damage[0].Text())
 		}
 		return nil
 	})
@@ -251,7 +264,9 @@ type classicQueues int
 
 func (q classicQueues) String() string { return report.Number(int(q)) + " classic queues" }
 
-func (classicQueues) waitForClients(context.Context) error { return nil }
+func (classicQueues) waitUntilBack(ctx context.Context, c *cluster.Cluster) error {
+	return waitRecovered(ctx, c)
+}
 
 // forEach calls do for every queue, with a channel to the node that hosts the queue.
 func (q classicQueues) forEach(

@@ -179,3 +179,13 @@ func waitDescriptions(d plan.Decision) []string {
 	}
 	return texts
 }
+
+// revivedNodes returns the nodes that the planner revives in its next decision.
+func revivedNodes(state *plan.State, desired plan.Desired) (nodes []plan.NodeName) {
+	for _, action := range plan.Plan(*state, desired).Actions {
+		if action.Verb == plan.ReviveNode {
+			nodes = append(nodes, action.Node)
+		}
+	}
+	return nodes
+}

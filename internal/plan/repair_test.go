@@ -219,14 +219,6 @@ func TestEmptyVotersCannotOverruleData(t *testing.T) {
 
 func TestANodeIsNotRevivedIfItsEmptyVoterCouldOverruleData(t *testing.T) {
 	drain := func(n *plan.Node) { n.State = plan.Maintenance }
-	revivedNodes := func(state *plan.State, desired plan.Desired) (nodes []plan.NodeName) {
-		for _, action := range plan.Plan(*state, desired).Actions {
-			if action.Verb == plan.ReviveNode {
-				nodes = append(nodes, action.Node)
-			}
-		}
-		return nodes
-	}
 	ownJoin := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3)
 	otherJoin := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 1)
 

@@ -144,31 +144,22 @@ func TestAJoinRevivesADrainedMemberThatAQueueNeedsForItsMajority(t *testing.T) {
 		state.Nodes[3].State = plan.Maintenance
 		return state
 	}
-	revivedNodes := func(state *plan.State, stack ...int) (nodes []plan.NodeName) {
-		desired := desiredStack(plan.ScopeJoin, stack...)
-		desired.Self = rabbit(1)
-		for _, action := range plan.Plan(*state, desired).Actions {
-			if action.Verb == plan.ReviveNode {
-				nodes = append(nodes, action.Node)
-			}
-		}
-		return nodes
-	}
+	join := func(stack ...int) plan.Desired { return withSelf(desiredStack(plan.ScopeJoin, stack...), 1) }
 
 	t.Run("the node is leaving", func(t *testing.T) {
-		assert.Equal(t, []plan.NodeName{rabbit(4)}, revivedNodes(drained(), 1, 2, 3))
+		assert.Equal(t, []plan.NodeName{rabbit(4)}, revivedNodes(drained(), join(1, 2, 3)))
 	})
 	t.Run("the node was added back to the stack", func(t *testing.T) {
-		assert.Equal(t, []plan.NodeName{rabbit(4)}, revivedNodes(drained(), 1, 2, 3, 4))
+		assert.Equal(t, []plan.NodeName{rabbit(4)}, revivedNodes(drained(), join(1, 2, 3, 4)))
 	})
 	t.Run("the node is stopping", func(t *testing.T) {
 		state := drained()
 		state.Nodes[3].Stopping = true
-		assert.Empty(t, revivedNodes(state, 1, 2, 3, 4))
+		assert.Empty(t, revivedNodes(state, join(1, 2, 3, 4)))
 	})
 	t.Run("the node is drained in order to leave another cluster", func(t *testing.T) {
 		state := drained()
 		state.Nodes[3].ClusterID = plan.Known("another")
-		assert.Empty(t, revivedNodes(state, 1, 2, 3, 4))
+		assert.Empty(t, revivedNodes(state, join(1, 2, 3, 4)))
 	})
 }

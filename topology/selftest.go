@@ -14,7 +14,7 @@ const (
 	FeatureDeployment Feature = "deployment"
 	// FeatureMessages moves messages between queues inside RabbitMQ.
 	FeatureMessages Feature = "moving messages"
-	// FeatureInspection lets `warren status` and `warren doctor` look for problems inside a node.
+	// FeatureInspection lets `warren doctor` look for problems inside a node.
 	FeatureInspection Feature = "inspection"
 	// FeatureBackup backs up and restores the nodes' data.
 	FeatureBackup Feature = "backup"
@@ -37,7 +37,7 @@ const (
 // consequences describes what happens without each feature.
 var consequences = map[Feature]string{
 	FeatureDeployment: "Warren cannot deploy or operate a cluster",
-	FeatureInspection: "`warren doctor` cannot detect hung processes, full queues or stuck consumers",
+	FeatureInspection: "`warren doctor` cannot detect hung processes, full queues or blocked publishers",
 	FeatureMessages:   "`warren move-queue` and `warren dead-letters` are unavailable",
 	FeatureBackup:     "`warren backup` is unavailable, because the backup could not be restored",
 	FeaturePulse: "HAProxy keeps sending clients to a node that hangs or is cut off, and the " +

@@ -31,6 +31,8 @@ type inspection struct {
 	// Starved is true if that limit is a resource of the Erlang VM, such as its file descriptors.
 	Starved  bool      `json:"starved"`
 	Problems []problem `json:"problems"`
+	// Connections counts the node's client connections.
+	Connections int `json:"connections"`
 
 	// The agent adds the remaining fields.
 

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -33,7 +32,10 @@ suggested commands are only printed, never run.
 If "warren verify" was killed, use --heal to undo the faults that it left behind: packet filters,
 paused or stopped containers, resource limits and changed Erlang cookies.
 
-The exit status is 1 if any problem was found, including warnings.`,
+Unlike "warren status", the doctor also logs in as your applications' users, searches the logs, and
+looks inside the nodes, one node at a time.
+
+` + exitStatusHelp,
 		Example: `  # Find out what is wrong with a cluster
   warren doctor --stack prod
 
@@ -68,8 +70,9 @@ The exit status is 1 if any problem was found, including warnings.`,
 			if err != nil {
 				return err
 			}
-			if len(diagnoses) > 0 {
-				return errDiagnosed
+			isFailure := func(d doctor.Diagnosis) bool { return d.Severity == doctor.Failure }
+			if slices.ContainsFunc(diagnoses, isFailure) {
+				return errUnhealthy
 			}
 			return nil
 		}),
@@ -97,6 +100,3 @@ func printDeadLetterHint(ctx context.Context, out io.Writer, c *cluster.Cluster,
 		}
 	}
 }
-
-// errDiagnosed makes `warren doctor` exit with status 1 after it has printed its diagnoses.
-var errDiagnosed = errors.New("the doctor found problems")

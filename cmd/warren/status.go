@@ -11,12 +11,17 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/internal/terminal"
+	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 )
 
-// errUnhealthy makes `warren status` exit with status 1 after it has printed a failure.
+// errUnhealthy makes `warren status` and `warren doctor` exit with status 1 after they have printed a failure.
 var errUnhealthy = errors.New("the cluster is not healthy")
+
+// exitStatusHelp explains the exit status that `warren status` and `warren doctor` have in common.
+const exitStatusHelp = `The exit status is 1 if clients are not served, if redundancy is lost, or if that could not be checked.
+Warnings, such as advice or a limit that has been reached, do not affect it.`
 
 func newStatus(opts *options) *cobra.Command {
 	var watch, measureSpread, listAllQueues bool
@@ -27,15 +32,16 @@ func newStatus(opts *options) *cobra.Command {
 		Long: `Show the state of the nodes, queues, load balancers and sidecars (the monitoring and keepalived
 containers), followed by any problems and firing alerts.
 
-The command also connects as a client and looks inside each node, to check that clients are served.
-With --watch, those checks and the counts of unacknowledged messages are refreshed every 30 seconds.
+The command uses what the agents and RabbitMQ already know, so it is cheap on a large cluster. It also
+logs in as the administrator, to check that a client is served. With --watch, that check is repeated
+every 30 seconds.
 
-Run "warren doctor" for an explanation of the problems.
+Run "warren doctor" to look inside the nodes, and for an explanation of the problems.
 
 Queues are summarized by type. If there are more than ten, only the queues with a problem are listed,
 unless you pass --queues.
 
-The exit status is 1 if there is a failure. Warnings do not affect it.`,
+` + exitStatusHelp,
 		Example: `  # Check the health of a cluster
   warren status --stack prod
 
@@ -106,8 +112,6 @@ func watchStatus(
 	if !format.json && terminal.Is(out) {
 		clearScreen = "\x1b[H\x1b[2J" // cursor home, erase display
 	}
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
 	watcher := doctor.Watcher{Cluster: c}
 	for {
 		status, err := watcher.Check(ctx)
@@ -125,10 +129,9 @@ func watchStatus(
 		if _, err := io.WriteString(out, screen.String()); err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		// The pause begins after the refresh, so that a large cluster is not observed without a break.
+		if wait.Sleep(ctx, interval) != nil {
 			return nil
-		case <-ticker.C:
 		}
 	}
 }

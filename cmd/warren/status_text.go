@@ -149,7 +149,7 @@ func (t *statusTable) writeQueues(queues []plan.Queue, problems []doctor.Problem
 	healthy := map[plan.QueueType]int{}
 	messages := map[plan.QueueType][]plan.Maybe[int]{}
 	unacknowledged := map[plan.QueueType][]plan.Maybe[int]{}
-	consumers := map[plan.QueueType]int{}
+	consumers := map[plan.QueueType][]plan.Maybe[int]{}
 	var listed []plan.Queue
 	for _, queue := range queues {
 		if !slices.Contains(types, queue.Type) {
@@ -158,11 +158,7 @@ func (t *statusTable) writeQueues(queues []plan.Queue, problems []doctor.Problem
 		count[queue.Type]++
 		messages[queue.Type] = append(messages[queue.Type], queue.Messages)
 		unacknowledged[queue.Type] = append(unacknowledged[queue.Type], queue.Unacknowledged)
-		if n, known := queue.Consumers.Get(); known && consumers[queue.Type] >= 0 {
-			consumers[queue.Type] += n
-		} else {
-			consumers[queue.Type] = -1 // The total is unknown if the count of any queue is unknown.
-		}
+		consumers[queue.Type] = append(consumers[queue.Type], queue.Consumers)
 		if !failing[queue.QueueID] {
 			healthy[queue.Type]++
 		}
@@ -176,7 +172,7 @@ func (t *statusTable) writeQueues(queues []plan.Queue, problems []doctor.Problem
 	t.row("QUEUES", "COUNT", "HEALTHY", "MESSAGES", "UNACKED", "CONSUMERS")
 	for _, queueType := range types {
 		t.row(queueType, count[queueType], healthy[queueType], formatTotal(messages[queueType]),
-			formatTotal(unacknowledged[queueType]), formatCount(consumers[queueType]))
+			formatTotal(unacknowledged[queueType]), formatTotal(consumers[queueType]))
 	}
 	t.writeQueueList(listed, all)
 }

@@ -108,7 +108,7 @@ Sidecars: 1 of 2 running.
 FAILURE  rabbit2: container warren-test-rabbit2 is exited
 FAILURE  ha_queue: has no leader with a majority (replicas on rabbit1, rabbit2; online: rabbit1)
 FAILURE  ha_queue: its replicas on rabbit2 are offline
-FAILURE  warren-test-grafana: Grafana does not exist
+WARNING  warren-test-grafana: Grafana does not exist
 
 `+"Run `warren doctor` for explanations and fixes.\n", out.String())
 }
@@ -136,7 +136,7 @@ func TestDiagnosesAreShownWithTheirConsequences(t *testing.T) {
   Fix    docker logs --tail 50 warren-test-rabbit2
          warren start rabbit2 --stack test
 
-FAILURE sidecar-missing
+WARNING sidecar-missing
   Found  warren-test-grafana: Grafana does not exist
   Means  `+monitoring.RunbookMonitoringDown+`
   Fix    warren up --stack test
@@ -248,7 +248,7 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 	assert.Contains(t, out.String(), `quorum-0000\x1b[2J\n$(reboot)`)
 }
 
-func TestAnUnknownConsumerCountMakesTheTotalUnknown(t *testing.T) {
+func TestATotalWithAnUnknownCountIsALowerBound(t *testing.T) {
 	status := degradedStatus()
 	unknown := runningQueue("silent", plan.Quorum, "rabbit@rabbit2")
 	unknown.Consumers = plan.Maybe[int]{}
@@ -256,7 +256,7 @@ func TestAnUnknownConsumerCountMakesTheTotalUnknown(t *testing.T) {
 
 	var out bytes.Buffer
 	require.NoError(t, printStatus(&out, status, false))
-	assert.Regexp(t, `(?m)^quorum +2 +\d +12 or more +- +-$`, out.String())
+	assert.Regexp(t, `(?m)^quorum +2 +\d +12 or more +- +3 or more$`, out.String())
 }
 
 func TestMergedStepsKeepTheLastResortLast(t *testing.T) {

@@ -203,10 +203,6 @@ func (cluster *fakeObservedCluster) Messages(context.Context, string) (map[rabbi
 	return nil, nil
 }
 
-func (cluster *fakeObservedCluster) Consumers(context.Context, string) (map[rabbitmq.QueueName]int, error) {
-	return nil, nil
-}
-
 func (cluster *fakeObservedCluster) Raft(_ context.Context, node string) (rabbitmq.RaftGroups, error) {
 	return cluster.raft[node], nil
 }

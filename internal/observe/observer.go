@@ -46,7 +46,6 @@ type RabbitMQ interface {
 		leaders map[rabbitmq.QueueName]string) (map[rabbitmq.QueueName][]string, error)
 	CountQueues(ctx context.Context, node string) (int, error)
 	Messages(ctx context.Context, node string) (map[rabbitmq.QueueName]int, error)
-	Consumers(ctx context.Context, node string) (map[rabbitmq.QueueName]int, error)
 	Raft(ctx context.Context, node string) (rabbitmq.RaftGroups, error)
 	Streams(ctx context.Context, node string) (map[rabbitmq.QueueName][]rabbitmq.StreamReplica, error)
 	FeatureFlags(ctx context.Context, node string) ([]rabbitmq.FeatureFlag, error)

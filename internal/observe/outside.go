@@ -18,9 +18,13 @@ import (
 type Detail int
 
 const (
+	// Listed is the cheapest observation, which only uses the management API while the nodes respond. It does
+	// not count messages. With many queues, it takes the state of their replicas from the list of queues, where
+	// a replica counts as online if its node is running.
+	Listed Detail = iota
 	// Quick is for callers that observe repeatedly. It leaves unknown whether replicas have caught up, if
 	// finding out would require a command-line tool.
-	Quick Detail = iota
+	Quick
 	// Full includes everything that the planner needs to make decisions about members and replicas.
 	Full
 )
@@ -37,7 +41,7 @@ func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail)
 	state, sources := o.nodesFromProbes(ctx, probes)
 	err := ErrNoNodeAnswers
 	for _, source := range sources {
-		s := &scan{Observer: o, source: string(source.Name), state: &state, quick: detail == Quick}
+		s := &scan{Observer: o, source: string(source.Name), state: &state, detail: detail}
 		state.Queues, err = s.queuesWithCounts(ctx)
 		if err != nil {
 			continue
@@ -124,7 +128,7 @@ func Queues(ctx context.Context, r RabbitMQ, node string) ([]plan.Queue, error) 
 	return quickScan(r, node).queuesWithCounts(ctx)
 }
 
-// Queue is like [Queues] for a single queue, but does not count its messages and consumers.
+// Queue is like [Queues] for a single queue, but does not count its messages.
 func Queue(ctx context.Context, r RabbitMQ, node string, id plan.QueueID) (plan.Queue, error) {
 	info, err := r.Queue(ctx, node, rabbitmq.QueueName(id))
 	if err != nil {
@@ -142,7 +146,7 @@ func newOutside(r RabbitMQ) *Observer {
 }
 
 func quickScan(r RabbitMQ, node string) *scan {
-	return &scan{Observer: newOutside(r), source: node, state: &plan.State{}, quick: true}
+	return &scan{Observer: newOutside(r), source: node, state: &plan.State{}, detail: Quick}
 }
 
 // BulkQueryThreshold is the number of queues at or above which all message counts and replicas are queried
@@ -150,17 +154,20 @@ func quickScan(r RabbitMQ, node string) *scan {
 // querying this many queues individually. It is a variable so that tests can change it.
 var BulkQueryThreshold = 100
 
-// queuesWithCounts returns all non-exclusive queues with their message and consumer counts, sorted by
-// virtual host and name. The message count of a queue that is not running is unknown.
+// queuesWithCounts returns all non-exclusive queues with their message counts, sorted by virtual host and
+// name. The message count of a queue that is not running is unknown.
 func (s *scan) queuesWithCounts(ctx context.Context) ([]plan.Queue, error) {
 	var listed []rabbitmq.Queue
-	var messages, consumers map[rabbitmq.QueueName]int
+	var messages map[rabbitmq.QueueName]int
 	var requests errgroup.Group
 	requests.Go(func() (err error) {
 		listed, err = s.listQueues(ctx, s.source)
 		return err
 	})
 	requests.Go(func() error {
+		if s.detail == Listed {
+			return nil
+		}
 		count, err := s.rabbit.CountQueues(ctx, s.source)
 		if count < BulkQueryThreshold && !errors.Is(err, context.DeadlineExceeded) {
 			messages, err = s.rabbit.Messages(ctx, s.source)
@@ -170,10 +177,6 @@ func (s *scan) queuesWithCounts(ctx context.Context) ([]plan.Queue, error) {
 		// The usual cause is a node that is too busy to respond, and thousands of requests would keep it busy.
 		s.groups, messages, err = s.rabbit.QuorumGroups(ctx, s.source)
 		return err
-	})
-	requests.Go(func() error {
-		consumers, _ = s.rabbit.Consumers(ctx, s.source) // On failure, the consumer counts are unknown.
-		return nil
 	})
 	if err := requests.Wait(); err != nil {
 		return nil, fmt.Errorf("listing the queues on %s: %w", plan.NodeName(s.source).Host(), err)
@@ -193,9 +196,6 @@ func (s *scan) queuesWithCounts(ctx context.Context) ([]plan.Queue, error) {
 		// and has not reported a count yet. Such a queue counts as empty.
 		if n, reported := messages[info.FullName()]; reported || s.groups != nil && info.State.IsRunning() {
 			queues[i].Messages = plan.Known(n)
-		}
-		if consumers != nil {
-			queues[i].Consumers = plan.Known(consumers[info.FullName()])
 		}
 		if queues[i].Replicated() {
 			slices.SortFunc(queues[i].Replicas, func(a, b plan.Replica) int { return cmp.Compare(a.Node, b.Node) })

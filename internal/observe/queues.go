@@ -14,7 +14,7 @@ import (
 
 // readCluster fills in the cluster-wide parts of the state by querying a running member.
 func (o *Observer) readCluster(ctx context.Context, source plan.NodeName, state *plan.State) {
-	s := &scan{Observer: o, source: string(source), state: state}
+	s := &scan{Observer: o, source: string(source), state: state, detail: Full}
 	s.readAlarms(ctx)
 	if flags, err := o.rabbit.FeatureFlags(ctx, s.source); err == nil {
 		for _, f := range flags {
@@ -46,9 +46,7 @@ type scan struct {
 	*Observer
 	source string
 	state  *plan.State
-	// quick makes the scan rely on the management API's list of queues wherever that is adequate, instead of
-	// running the slower command-line tools.
-	quick bool
+	detail Detail
 	// raft contains the running Raft members of each node that responded. It is nil if the nodes' metrics were
 	// not read.
 	raft map[plan.NodeName]rabbitmq.RaftGroups
@@ -166,7 +164,7 @@ func (s *scan) readReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]pla
 		groups, err = s.quorumGroups(ctx, quorumQueues)
 		return err
 	})
-	if anyLeaderUnlisted || anyStream && !s.quick {
+	if anyLeaderUnlisted || anyStream && s.detail == Full {
 		requests.Go(func() (err error) {
 			streams, err = s.rabbit.Streams(ctx, s.source)
 			if !anyLeaderUnlisted {

@@ -25,6 +25,9 @@ func (s *scan) quorumGroups(
 	if s.groups != nil || len(queues) == 0 {
 		return s.groups, nil
 	}
+	if s.detail == Listed {
+		return s.listedGroups(ctx, queues), nil
+	}
 	if len(queues) >= bulkStatusThreshold {
 		if all, _, err := s.rabbit.QuorumGroups(ctx, s.source); err == nil {
 			return all, nil
@@ -45,6 +48,18 @@ func (s *scan) quorumGroups(
 	return all, nil
 }
 
+// listedGroups queries the replicas of a few queues through the management API. For any queue that is missing
+// from the result, the list of queues is used instead.
+func (s *scan) listedGroups(
+	ctx context.Context, queues []rabbitmq.Queue,
+) map[rabbitmq.QueueName]rabbitmq.Group {
+	if len(queues) >= BulkQueryThreshold {
+		return nil
+	}
+	groups, _ := s.groupsByStatus(ctx, queues)
+	return groups
+}
+
 // groupsByStatus queries the management API for each queue. The result is not sufficient if the node fails
 // to respond. Unless the scan is a quick one, which avoids command-line tools, it is also not sufficient if
 // it is empty, or if a queue's name cannot be used in a URL.
@@ -57,7 +72,7 @@ func (s *scan) groupsByStatus(
 	}
 	groups, err := s.rabbit.QuorumStatuses(ctx, s.source, names)
 	complete := len(groups) > 0 && !slices.ContainsFunc(names, rabbitmq.QueueName.IsUnaddressable)
-	return groups, err == nil && (complete || s.quick)
+	return groups, err == nil && (complete || s.detail != Full)
 }
 
 // groupsByMetrics derives the replicas' state from the nodes' metrics and the leaders in the list of
@@ -146,7 +161,8 @@ func (s *scan) markOfflineNonVoters(ctx context.Context, queues []plan.Queue) {
 		q := &queues[i]
 		voters := len(q.Replicas) - len(q.NonVoters())
 		online := voters - len(q.Offline())
-		if q.Type == plan.Quorum && q.Leader != "" && online/2 != voters/2 && (!s.quick || 2*online == voters) {
+		matters := online/2 != voters/2 && (s.detail == Full || 2*online == voters)
+		if q.Type == plan.Quorum && q.Leader != "" && matters {
 			leaders[rabbitmq.QueueName(q.QueueID)] = string(q.Leader)
 		}
 	}

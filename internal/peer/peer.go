@@ -66,6 +66,8 @@ type Node struct {
 	FreeDisk int64 `json:"freeDisk,omitempty"`
 	// Serving is true if RabbitMQ is running and responding, is not drained, and is part of a majority.
 	Serving bool `json:"serving,omitempty"`
+	// Connections is the number of client connections that the node had a few seconds ago.
+	Connections int `json:"connections,omitempty"`
 	// Impairment describes the clients that the node cannot serve nevertheless.
 	Impairment Impairment `json:"impairment,omitzero"`
 	// Problems lists at most MaxProblems of the node's current problems, beginning with the problems that the

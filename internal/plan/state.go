@@ -273,12 +273,12 @@ type Queue struct {
 	// Status is the state reported by the management API, such as "running" or "minority". It is only for
 	// display.
 	Status string `json:"status,omitempty"`
-	// Messages and Consumers are the queue's message and consumer counts. They are only known when the warren
-	// command observes the cluster.
-	Messages  Maybe[int] `json:"messages,omitzero"`
-	Consumers Maybe[int] `json:"consumers,omitzero"`
-	// Unacknowledged is how many of the messages are held by consumers. Only the doctor fills it in.
+	// Messages is the queue's message count. It is only known when the warren command observes the cluster.
+	Messages Maybe[int] `json:"messages,omitzero"`
+	// Unacknowledged is how many of the messages are held by consumers, and Consumers is the number of consumers.
+	// Only `warren status` fills them in.
 	Unacknowledged Maybe[int] `json:"unacknowledged,omitzero"`
+	Consumers      Maybe[int] `json:"consumers,omitzero"`
 	// RequestedReplicas is the number of replicas requested by a policy or an argument, or 0 if there is no
 	// such request.
 	RequestedReplicas int `json:"wanted"`

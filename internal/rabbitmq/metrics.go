@@ -98,6 +98,35 @@ func (c *Client) raftAt(ctx context.Context, node, path string) (RaftGroups, err
 	return groups, err
 }
 
+// QueueCounts contains a queue's statistics, which it reports every five seconds. Messages includes
+// Unacknowledged.
+type QueueCounts struct{ Messages, Unacknowledged, Consumers int }
+
+// QueueCountsPath is the path of the metrics that [ParseQueueCounts] reads. A node serves them from its own
+// tables, without asking a queue or another node. See https://www.rabbitmq.com/docs/prometheus#detailed-endpoint.
+const QueueCountsPath = "/metrics/detailed?family=queue_coarse_metrics&family=queue_consumer_count"
+
+// ParseQueueCounts returns the counts of the queues in a node's metrics. It ignores any other lines.
+func ParseQueueCounts(metrics string) (map[QueueName]QueueCounts, error) {
+	counts := map[QueueName]QueueCounts{}
+	for suffix, field := range map[string]func(*QueueCounts) *int{
+		"_queue_messages":         func(c *QueueCounts) *int { return &c.Messages },
+		"_queue_messages_unacked": func(c *QueueCounts) *int { return &c.Unacknowledged },
+		"_queue_consumers":        func(c *QueueCounts) *int { return &c.Consumers },
+	} {
+		err := parseMetrics(strings.NewReader(metrics), suffix, func(s sample) {
+			name := QueueName{VHost: s.labels["vhost"], Name: s.labels["queue"]}
+			queue := counts[name]
+			*field(&queue) = int(s.value)
+			counts[name] = queue
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return counts, nil
+}
+
 // sample is a single line of Prometheus metrics.
 type sample struct {
 	name   string

@@ -109,10 +109,14 @@ func measureFirstDeployment(ctx context.Context, b *Bench) error {
 // together with the warren binary to run in it.
 type installation struct{ dir, binary string }
 
+// warrenProgram returns the warren binary to measure. That is the binary that the environment variable
+// WARREN_PROGRAM names, such as a released binary, or otherwise bin/warren in the repository at root.
+func warrenProgram(root string) string {
+	return cmp.Or(os.Getenv(project.ProgramVariable), filepath.Join(root, "bin", "warren"))
+}
+
 // newInstallation creates an installation in a temporary directory, with the scratch stack's settings from
-// the repository. If any hosts are given, the stack runs on them. The installation uses the binary that the
-// environment variable WARREN_PROGRAM names, such as a released binary, or otherwise the repository's
-// bin/warren.
+// the repository. If any hosts are given, the stack runs on them.
 func newInstallation(ctx context.Context, hosts ...topology.Host) (w installation, err error) {
 	if err := checkNoScratchVolumes(ctx); err != nil {
 		return w, err
@@ -121,7 +125,7 @@ func newInstallation(ctx context.Context, hosts ...topology.Host) (w installatio
 	if err != nil {
 		return w, err
 	}
-	w.binary = cmp.Or(os.Getenv(project.ProgramVariable), filepath.Join(root, "bin", "warren"))
+	w.binary = warrenProgram(root)
 	settings, err := installationSettings(root, hosts)
 	if err != nil {
 		return w, err

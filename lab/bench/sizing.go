@@ -9,7 +9,6 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/doctor"
 	"warren/verify/report"
 )
 
@@ -132,49 +131,71 @@ func watchMemory(ctx context.Context, c *cluster.Cluster) func() float64 {
 	return func() float64 { return float64(peak.Load()) }
 }
 
-// These are the row names of the sizing/status benchmark.
-const (
-	rowStatus  = "warren status"
-	rowListing = "listing the queues with the management API"
-)
+// fewQueues is the number of queues with which the sizing/status benchmark measures the commands' fixed cost.
+const fewQueues = 2
 
-// statusCost measures the time and memory needed to monitor thousands of queues.
+// statusRow and listingRow return the row names of the sizing/status benchmark for a number of queues.
+func statusRow(queues int) string { return "warren status, " + report.Number(queues) + " queues" }
+func listingRow(queues int) string {
+	return "rabbitmqctl list_queues, " + report.Number(queues) + " queues"
+}
+
+// statusCost measures the time and memory needed to monitor a few queues, and thousands of queues.
 func statusCost(scale float64) Benchmark {
-	queues := scaled(5000, scale)
+	queues := max(scaled(5000, scale), fewQueues+1)
 	measure := func(ctx context.Context, b *Bench) error { return b.measureStatus(ctx, queues) }
 	return Benchmark{
-		Name:        "sizing/status",
-		Description: "The cost of monitoring " + report.Number(queues) + " idle quorum queues.",
-		Metrics:     []Metric{timeToList, agentMemory},
-		Variants:    []Variant{{Name: "status", Measure: measure}},
+		Name: "sizing/status",
+		Description: fmt.Sprintf("The cost of monitoring %d and %s idle quorum queues. Both commands are timed "+
+			"from the start of their process to its end.", fewQueues, report.Number(queues)),
+		Metrics:  []Metric{timeToList, agentMemory},
+		Variants: []Variant{{Name: "status", Measure: measure}},
 		Targets: []Target{
-			{Row: rowStatus, Metric: timeToList.Name, Against: rowListing, AtMost: 2},
-			{Row: rowStatus, Metric: agentMemory.Name, AtMost: 100 << 20},
+			{Row: statusRow(fewQueues), Metric: timeToList.Name, Against: listingRow(fewQueues), AtMost: 2},
+			{Row: statusRow(queues), Metric: timeToList.Name, Against: listingRow(queues), AtMost: 2},
+			{Row: statusRow(queues), Metric: agentMemory.Name, AtMost: 100 << 20},
 		},
 		Repetitions: 1,
 	}
 }
 
+// compareStatus runs `rabbitmqctl list_queues` and `warren status` in turns, and records their durations.
+func (b *Bench) compareStatus(ctx context.Context, s *scratchStack, queues int) error {
+	const rounds = 7
+	warren := installation{dir: s.root, binary: warrenProgram(s.root)}
+	for range rounds {
+		began := time.Now()
+		if _, err := s.cluster.Run(ctx, s.cluster.Nodes()[0].Container, "rabbitmqctl", "list_queues"); err != nil {
+			return err
+		}
+		b.record(Sample{
+			Row: listingRow(queues), Values: map[string]float64{timeToList.Name: time.Since(began).Seconds()},
+		})
+		began = time.Now()
+		if err := warren.run(ctx, "status", "--stack", scratchName); err != nil {
+			return err
+		}
+		b.record(Sample{
+			Row: statusRow(queues), Values: map[string]float64{timeToList.Name: time.Since(began).Seconds()},
+		})
+	}
+	return nil
+}
+
 func (b *Bench) measureStatus(ctx context.Context, count int) error {
-	s, err := b.newScratch(ctx, largeMemorySetting)
+	s, err := b.newScratch(ctx, largeMemorySetting, "warren:application=[]")
 	if err != nil {
 		return err
 	}
 	c := s.cluster
-	if err := b.declareIdleQueues(ctx, c, count); err != nil {
-		return err
-	}
-	for range 3 {
-		began := time.Now()
-		if _, err := c.Management(ctx, c.Nodes()[0]).ListQueues(); err != nil {
-			return fmt.Errorf("listing the queues: %w", err)
-		}
-		b.record(Sample{Row: rowListing, Values: map[string]float64{timeToList.Name: time.Since(began).Seconds()}})
-		began = time.Now()
-		if _, err := doctor.Check(ctx, c); err != nil {
+	// The larger family of queues includes the smaller one.
+	for _, queues := range []int{fewQueues, count} {
+		if err := b.declareIdleQueues(ctx, c, queues); err != nil {
 			return err
 		}
-		b.record(Sample{Row: rowStatus, Values: map[string]float64{timeToList.Name: time.Since(began).Seconds()}})
+		if err := b.compareStatus(ctx, s, queues); err != nil {
+			return err
+		}
 	}
 
 	peakBytes := 0.0
@@ -190,6 +211,6 @@ func (b *Bench) measureStatus(ctx context.Context, count int) error {
 		}
 		peakBytes = max(peakBytes, kib*1024)
 	}
-	b.record(Sample{Row: rowStatus, Values: map[string]float64{agentMemory.Name: peakBytes}})
+	b.record(Sample{Row: statusRow(count), Values: map[string]float64{agentMemory.Name: peakBytes}})
 	return nil
 }

@@ -225,9 +225,6 @@ func TestQueuesAreQueriedIndividuallyOnlyForReplicaState(t *testing.T) {
 			fmt.Fprint(w, `{"object_totals":{"queues":4}}`)
 		case "/api/queues/%2F/s":
 			fmt.Fprint(w, `{"messages":3}`)
-		case "/api/consumers":
-			fmt.Fprint(w,
-				`[{"queue":{"vhost":"b","name":"q/1"}},{"queue":{"vhost":"/","name":"s"}},{"queue":{"vhost":"b","name":"q/1"}}]`)
 		case "/api/queues/quorum/b/q%2F1/status":
 			commit := 10 * requests[path]
 			fmt.Fprintf(w, "[%s,%s]", runningReplica("a", "leader", "voter", commit, commit),
@@ -242,11 +239,9 @@ func TestQueuesAreQueriedIndividuallyOnlyForReplicaState(t *testing.T) {
 	assert.Equal(t, []string{"c", "s", "q/1"}, []string{queues[0].Name, queues[1].Name, queues[2].Name})
 	assert.EqualValues(t, "rabbit@a", queues[1].Leader)
 	assert.Equal(t, nodeNames{"rabbit@a", "rabbit@b"}, queues[1].Members())
-	assert.Equal(t, plan.Known(1), queues[1].Consumers)
 	assert.Equal(t, plan.Known(3), queues[1].Messages, "the list with totals reports 0 for a stream")
 	assert.Equal(t, nodeNames{"rabbit@a", "rabbit@b"}, queues[2].Online())
 	assert.Zero(t, queues[2].Replicas[1].Lag)
-	assert.Equal(t, plan.Known(2), queues[2].Consumers)
 	assert.Equal(t, plan.Known(7), queues[2].Messages)
 	assert.Equal(t, 2, requests["/api/queues/quorum/b/q%2F1/status"])
 }
@@ -257,8 +252,6 @@ func TestQueueDeletedAfterListingKeepsItsListedState(t *testing.T) {
 		case "/api/queues":
 			fmt.Fprint(w,
 				`[{"vhost":"/","name":"q","type":"quorum","leader":"rabbit@a","members":["rabbit@a"],"online":["rabbit@a"]}]`)
-		case "/api/consumers":
-			http.Error(w, "{}", http.StatusServiceUnavailable)
 		default:
 			http.Error(w, `{"error":"Object Not Found"}`, http.StatusNotFound)
 		}
@@ -266,7 +259,6 @@ func TestQueueDeletedAfterListingKeepsItsListedState(t *testing.T) {
 	queues, err := c.Queues(t.Context(), node)
 	require.NoError(t, err)
 	assert.EqualValues(t, "rabbit@a", queues[0].Leader)
-	assert.Zero(t, queues[0].Consumers) // The request for the consumers failed.
 }
 
 func TestManyQueuesAreQueriedInBulk(t *testing.T) {

@@ -8,7 +8,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -32,40 +31,76 @@ const (
 var errNoResponse = fmt.Errorf("no response within %s", clientTimeout)
 
 // login is a user in a virtual host.
-type login struct{ user, password, vhost string }
+type login struct {
+	user, password, vhost string
+	// isLimited is true if the login must use one connection at a time, to leave the others to applications.
+	isLimited bool
+	// sendsMessage is true if the login also sends itself a message, on the endpoints that accept one.
+	sendsMessage bool
+}
 
 // endpoint is an address at which clients connect.
 type endpoint struct {
 	// name is the name of a node, the container of a load balancer, or the virtual address.
 	name, url string
-	// sendsMessage is true if the first login also sends itself a message.
-	sendsMessage bool
+	// acceptsMessage is true if a login may send itself a message.
+	acceptsMessage bool
 }
 
 // clientFailure is a test connection that was not served.
 type clientFailure struct{ endpoint, user, vhost, reason string }
 
-// permission is an entry in the management API's list of permissions.
-type permission struct{ User, VHost string }
+// limits contains the limits of a user or a virtual host, such as "max-connections".
+type limits map[string]int64
 
-// chooseLogins returns the logins that should work, starting with the administrator in the default virtual
-// host. isClient reports whether a user is meant to connect with AMQP.
-func chooseLogins(outputs topology.Outputs, permissions []permission, isClient func(string) bool) []login {
-	logins := []login{{outputs.Username, outputs.Password, topology.DefaultVirtualHost}}
-	passwords := map[string]string{outputs.Username: outputs.Password}
-	for _, name := range slices.Sorted(maps.Keys(outputs.Users)) {
-		passwords[name] = outputs.Users[name].Password
-		if uri, err := amqp.ParseURI(outputs.Users[name].AMQPURL); err == nil && isClient(name) {
-			logins = append(logins, login{name, passwords[name], uri.Vhost})
+// has reports whether a limit is set. A negative value means that there is no limit.
+func (l limits) has(key string) bool {
+	value, set := l[key]
+	return set && value >= 0
+}
+
+func (l limits) restrictClients() bool { return l.has("max-connections") || l.has("max-channels") }
+
+// account is a user whose password is in the stack outputs. The management API fills in the exported fields.
+type account struct {
+	// url is the user's AMQP URL in the stack outputs, if any.
+	name, password, url string
+	permissions         []struct{ VHost string }
+	Tags                []string
+	Limits              limits
+}
+
+// isClient reports whether the user is meant to connect with AMQP. A user with tags but no permissions only
+// uses the management API.
+func (a account) isClient() bool {
+	isManagementTag := func(tag string) bool {
+		return slices.Contains([]string{"management", "policymaker", "monitoring", "administrator"}, tag)
+	}
+	return len(a.permissions) > 0 || !slices.ContainsFunc(a.Tags, isManagementTag)
+}
+
+// addLogins adds the logins that should work: each user's URL, and a login to every other virtual host. It omits
+// the users and virtual hosts with a limit on their clients, because a test could take the last connection from
+// an application.
+func addLogins(logins []login, accounts []account, vhostLimits map[string]limits) []login {
+	add := func(a account, vhost string) {
+		if len(logins) < maxLogins && !a.Limits.restrictClients() && !vhostLimits[vhost].restrictClients() {
+			logins = append(logins, login{user: a.name, password: a.password, vhost: vhost})
 		}
 	}
-	for _, p := range permissions {
-		covered := slices.ContainsFunc(logins, func(l login) bool { return l.vhost == p.VHost })
-		if password, known := passwords[p.User]; known && !covered {
-			logins = append(logins, login{p.User, password, p.VHost})
+	for _, a := range accounts {
+		if uri, err := amqp.ParseURI(a.url); err == nil && a.isClient() {
+			add(a, uri.Vhost)
 		}
 	}
-	return logins[:min(len(logins), maxLogins)]
+	for _, a := range accounts {
+		for _, p := range a.permissions {
+			if !slices.ContainsFunc(logins, func(l login) bool { return l.vhost == p.VHost }) {
+				add(a, p.VHost)
+			}
+		}
+	}
+	return logins
 }
 
 // endpoints returns the endpoints that appear to accept clients. Other rules report the rest.
@@ -94,19 +129,18 @@ func (s *Status) endpoints(outputs topology.Outputs) []endpoint {
 	return endpoints
 }
 
-// tryClients tries every login on every endpoint. It gives up on an endpoint that does not respond. A
-// login with a limit uses one connection at a time, to leave the others to applications.
+// tryClients tries every login on every endpoint. It gives up on an endpoint that does not respond.
 func tryClients(
-	ctx context.Context, config *tls.Config, endpoints []endpoint, logins []login, isLimited func(login) bool,
+	ctx context.Context, config *tls.Config, endpoints []endpoint, logins []login,
 ) []clientFailure {
 	var failures []clientFailure
-	for n, l := range logins {
-		try := func(e endpoint) error { return tryClient(ctx, config, e.url, l, e.sendsMessage && n == 0) }
+	for _, l := range logins {
+		try := func(e endpoint) error { return tryClient(ctx, config, e.url, l, l.sendsMessage && e.acceptsMessage) }
 		errs := make([]error, len(endpoints))
 		var wg sync.WaitGroup
 		for i, e := range endpoints {
 			wg.Go(func() { errs[i] = try(e) })
-			if isLimited(l) {
+			if l.isLimited {
 				wg.Wait()
 			}
 		}
@@ -177,17 +211,23 @@ func tryClient(ctx context.Context, config *tls.Config, url string, l login, sen
 	if !sendsMessage {
 		return nil
 	}
-	// RabbitMQ deletes an exclusive queue with its connection. The dead-letter exchange does not exist, and
-	// keeps a policy from passing the message on to an application's queue.
-	queue, err := channel.QueueDeclare(clientName+"-"+rand.Text(), false, false, true, false,
-		amqp.Table{topology.QueueTypeArgument: topology.ClassicQueue, "x-dead-letter-exchange": clientName})
+	queue, err := declareOwnQueue(channel)
 	if err != nil {
 		return fail("declare a queue", err)
 	}
-	if err := sendToSelf(ctx, connection, channel, queue.Name); err != nil {
+	if err := sendToSelf(ctx, connection, channel, queue); err != nil {
 		return fail("publish and receive a message", err)
 	}
 	return nil
+}
+
+// declareOwnQueue declares a queue that RabbitMQ deletes with the channel's connection, and returns its name.
+func declareOwnQueue(channel *amqp.Channel) (string, error) {
+	// The dead-letter exchange does not exist, and keeps a policy from passing a message on to an application's
+	// queue.
+	queue, err := channel.QueueDeclare(clientName+"-"+rand.Text(), false, false, true, false,
+		amqp.Table{topology.QueueTypeArgument: topology.ClassicQueue, "x-dead-letter-exchange": clientName})
+	return queue.Name, err
 }
 
 // sendToSelf publishes a message to a queue, and waits until it has been delivered.

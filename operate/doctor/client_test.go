@@ -11,8 +11,6 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-
-	"warren/topology"
 )
 
 // scriptedBroker returns the URL of a server that responds to the protocol header, and to each frame after
@@ -56,27 +54,31 @@ func TestRefusalHasTheReasonOfRabbitMQ(t *testing.T) {
 	)
 	endpoints := []endpoint{{name: "rabbit1", url: scriptedBroker(t, start, tune, "", refusal)}}
 	assert.Equal(t, []clientFailure{{"rabbit1", "app", "/", "cannot log in: vhost '/' is down"}},
-		tryClients(t.Context(), nil, endpoints, []login{{"app", "secret", "/"}}, alwaysLimited))
+		tryClients(t.Context(), nil, endpoints, []login{{user: "app", password: "secret", vhost: "/"}}))
 }
 
 func TestSilentEndpointIsTriedOnce(t *testing.T) {
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 200*time.Millisecond, errNoResponse)
 	defer cancel()
-	failures := tryClients(ctx, nil, []endpoint{{url: scriptedBroker(t)}}, make([]login, 3), alwaysLimited)
+	failures := tryClients(ctx, nil, []endpoint{{url: scriptedBroker(t)}}, make([]login, 3))
 	require.Len(t, failures, 1)
 	assert.Contains(t, failures[0].reason, "no response")
 }
 
-func TestLoginsCoverEveryUserAndVirtualHost(t *testing.T) {
-	outputs := topology.Outputs{Username: "admin", Password: "a", Users: map[string]topology.UserOutput{
-		"app": {Password: "b", AMQPURL: "amqp://host/shop"}, "viewer": {AMQPURL: "amqp://host/%2F"},
-	}}
-	permissions := []permission{{"admin", "/"}, {"admin", "shop"}, {"stranger", "other"}, {"app", "billing"}}
-	assert.Equal(t, []login{{"admin", "a", "/"}, {"app", "b", "shop"}, {"app", "b", "billing"}},
-		chooseLogins(outputs, permissions, func(user string) bool { return user == "app" }))
+func TestLoginsCoverEveryUserAndVirtualHostWithoutALimit(t *testing.T) {
+	type permissions = []struct{ VHost string }
+	accounts := []account{
+		{name: "admin", permissions: permissions{{"/"}, {"shop"}, {"small"}}},
+		{name: "app", url: "amqp://host/shop", permissions: permissions{{"billing"}}},
+		{name: "viewer", url: "amqp://host/%2F", Tags: []string{"monitoring"}},
+		{name: "single", url: "amqp://host/%2F", Limits: limits{"max-connections": 1}},
+		{name: "tenant", url: "amqp://host/small"},
+	}
+	vhostLimits := map[string]limits{"small": {"max-connections": 5}, "billing": {"max-connections": -1}}
+	assert.Equal(t,
+		[]login{{user: "admin", vhost: "/"}, {user: "app", vhost: "shop"}, {user: "app", vhost: "billing"}},
+		addLogins([]login{{user: "admin", vhost: "/"}}, accounts, vhostLimits))
 }
-
-func alwaysLimited(login) bool { return true }
 
 func TestLimitedLoginUsesOneConnectionAtATime(t *testing.T) {
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -97,5 +99,5 @@ func TestLimitedLoginUsesOneConnectionAtATime(t *testing.T) {
 		}
 	}()
 	e := endpoint{url: "amqp://" + listener.Addr().String()}
-	assert.Len(t, tryClients(t.Context(), nil, []endpoint{e, e, e}, make([]login, 1), alwaysLimited), 3)
+	assert.Len(t, tryClients(t.Context(), nil, []endpoint{e, e, e}, []login{{isLimited: true}}), 3)
 }

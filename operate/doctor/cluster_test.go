@@ -35,10 +35,6 @@ func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 		// the errors that they provoked stay in the log.
 		assert.Contains(t, []string{"leaders-unbalanced", "client-errors"}, d.Name, d.Summary)
 	}
-	require.NotNil(t, examination.Status.Spread)
-	for _, node := range examination.Status.Spread.Nodes {
-		assert.Positive(t, node.Received, "connections on %s", node.Node)
-	}
 }
 
 // TestFaultsAreDiagnosed injects faults and checks that the doctor makes the expected diagnoses.

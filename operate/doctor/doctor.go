@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"warren/internal/observe"
 	"warren/operate/cluster"
-	"warren/topology"
 )
 
 // Diagnosis describes a problem, its impact and how to fix it.
@@ -100,14 +100,19 @@ type Examination struct {
 // implements it. It is passed in because this package cannot import fault.
 type FindLeftovers func(context.Context, *cluster.Cluster) ([]string, error)
 
-// Examine collects the observations for [Diagnose]. Anything that cannot be observed because of a problem in
-// the cluster becomes a finding.
+// Examine collects the observations for [Diagnose]. Beyond what [Check] does, it queries every replica, logs in
+// as the applications' users, searches the logs and looks inside each node. Anything that cannot be observed
+// because of a problem in the cluster becomes a finding.
 func Examine(ctx context.Context, c *cluster.Cluster, findLeftovers FindLeftovers) (Examination, error) {
 	e := Examination{Stack: c.Stack(), Network: c.Outputs().Network, EngineOptions: c.EngineOptions()}
 	var group errgroup.Group
 	group.Go(func() (err error) {
-		e.Status, err = Check(ctx, c)
-		return err
+		e.Status, err = observeSettled(ctx, c, observe.Full)
+		if err != nil {
+			return err
+		}
+		e.Status.setService(checkService(ctx, c, &e.Status))
+		return context.Cause(ctx)
 	})
 	var leftoversErr error
 	group.Go(func() error {
@@ -119,23 +124,9 @@ func Examine(ctx context.Context, c *cluster.Cluster, findLeftovers FindLeftover
 	if err := group.Wait(); err != nil {
 		return e, fmt.Errorf("examining stack %q: %w", c.Stack(), err)
 	}
-	checked := &e.Status.service
 	if leftoversErr != nil {
+		checked := &e.Status.service
 		checked.unchecked = append(checked.unchecked, "look for leftover faults: "+leftoversErr.Error())
-	}
-	// Measuring how connections are spread is only meaningful if more than one node serves clients.
-	serving := e.Status.nodeNames(func(n NodeStatus) bool { return n.AMQP })
-	// It takes many connections at once, which applications would lack if there is a limit.
-	_, limited := checked.lowestLimit(c.Outputs().Username, topology.DefaultVirtualHost)
-	if len(serving) > 1 && e.Status.LoadBalancer.Error == "" && len(checked.failures) == 0 && !limited {
-		spread, err := MeasureSpread(ctx, c)
-		if ctx.Err() != nil {
-			return e, context.Cause(ctx)
-		}
-		if err != nil {
-			checked.unchecked = append(checked.unchecked, "finish "+err.Error())
-		}
-		e.Status.Spread = spread
 	}
 	return e, nil
 }

@@ -158,10 +158,6 @@ func diagnosisTests() []diagnosisTest {
 			e.Status.Nodes[1].Connections = 9
 			e.Status.ConnectionMax = 10
 		}},
-		{"no-publisher-confirms", "are not receiving confirms", "warren status --queues",
-			func(e *examinationFixture) {
-				e.Status.Publishers = Publishers{Active: 1, Unconfirmed: 1}
-			}},
 		{"cookie-mismatch", "rabbit2", "docker restart warren-test-rabbit2",
 			func(e *examinationFixture) { e.Status.Nodes[1].CookieDigest = "another" }},
 		{"cookie-unreadable", "rabbit2", "docker restart warren-test-rabbit2",
@@ -316,10 +312,6 @@ func diagnosisTests() []diagnosisTest {
 			}},
 		{"backend-server-missing", "rabbit3", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.LoadBalancers[0].Servers = e.Status.LoadBalancers[0].Servers[:2]
-		}},
-		{"connections-unbalanced", "rabbit2", "docker restart warren-test-haproxy", func(e *examinationFixture) {
-			e.Status.Spread = &Spread{Opened: 4,
-				Nodes: []NodeSpread{{Node: "rabbit1", Received: 4}, {Node: "rabbit2"}}}
 		}},
 		{"leftover-fault", "rabbit2: packet filters", "warren doctor --heal --stack test",
 			func(e *examinationFixture) {

@@ -164,7 +164,6 @@ func (fakeBroker) LostReplicas(context.Context, string) (map[string][]rabbitmq.Q
 func (fakeBroker) Alarms(context.Context, string) (map[string][]string, error) { return nil, nil }
 func (fakeBroker) CountQueues(context.Context, string) (int, error)            { return 0, nil }
 func (fakeBroker) Messages(context.Context, string) (countsByQueue, error)     { return nil, nil }
-func (fakeBroker) Consumers(context.Context, string) (countsByQueue, error)    { return nil, nil }
 
 func (b fakeBroker) NonVoters(
 	context.Context, string, map[rabbitmq.QueueName]string,

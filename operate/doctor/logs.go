@@ -16,45 +16,42 @@ import (
 const (
 	// errorWindow is how much of the log is searched for client errors, and for the reason of a crash.
 	errorWindow = time.Minute
-	// maxLoggedErrors limits the number of different client errors that are counted.
-	maxLoggedErrors = 200
 	// crashWindow is how long after a restart the preceding crash is still reported.
 	crashWindow = 10 * time.Minute
 )
 
 // loggedError is an error that RabbitMQ has sent to clients.
 type loggedError struct {
+	// reason is one of the phrases in clientError.
 	reason string
 	count  int
 	last   time.Time
 }
 
+// Anybody who can connect, even without credentials, can write to a node's log, for example with a user name. The
+// doctor therefore only repeats fixed phrases of a log, and lines that RabbitMQ's logger cannot have written.
 var (
 	// clientError matches the reasons for which RabbitMQ refuses a client or closes its channel.
-	clientError = regexp.MustCompile(`(operation \S+ caused a \w+ exception|\w+ login refused|` +
-		`access to vhost '.*' refused|vhost \S+ not found|connection refused(:| for user)|` +
-		`MQTT connection failed|STOMP login failed|` +
-		`missed heartbeats from client|(SERVER|CLIENT) ALERT: Fatal)[^\x1b\n]*`)
-	// routineError matches errors that are part of normal operation: a node that stops, and a client that tests
-	// whether something exists or is in use.
-	routineError = regexp.MustCompile(`connection_forced|in exclusive use|` +
-		`declare caused a channel exception not_found: no `)
+	clientError = regexp.MustCompile(`(channel|connection) exception (access_refused|not_found|not_allowed|` +
+		`precondition_failed|resource_error|command_invalid|channel_error|frame_error|unexpected_frame|` +
+		`not_implemented|internal_error)|login refused|refused for user|connection refused:|` +
+		`MQTT connection failed|STOMP login failed|missed heartbeats from client|(SERVER|CLIENT) ALERT: Fatal`)
+	// routineError matches errors that are part of normal operation: a client that tests whether something exists
+	// or is in use.
+	routineError = regexp.MustCompile(`in exclusive use|declare caused a channel exception not_found: no `)
 	// erlangPID matches the ID of an Erlang process.
 	erlangPID = regexp.MustCompile(`<\d+\.\d+\.\d+>`)
-	// variablePart matches the parts of an error that differ between its repetitions.
-	variablePart = regexp.MustCompile(`amq\.[\w-]+|\d+`)
-	// fatalLine matches the log lines that can explain why a container has exited.
-	fatalLine = regexp.MustCompile(`(?i)level"?[=:]"?error|exception during startup|error during startup|` +
-		`cannot allocate|kernel pid terminated|terminating during boot|exited unexpectedly|msg=.?repairing`)
+	// fatalLine matches the last words of the Erlang VM and of the agent. RabbitMQ's logger starts each of its
+	// own lines with the time.
+	fatalLine = regexp.MustCompile(`^(agent: |panic: |fatal error: |\w+_alloc: |Kernel pid terminated|` +
+		`Runtime terminating during boot|Exception during startup|Error during startup)`)
+	// requestedExit matches the lines of an exit that the agent or `rabbitmqctl stop` has asked for.
+	requestedExit = regexp.MustCompile(`agent: restarting the node|RabbitMQ is asked to stop`)
 )
 
 // addLoggedErrors counts the client errors in a log whose lines begin with the engine's timestamps. It
 // omits the errors of the doctor's own connections, whose processes log their name before any error.
 func addLoggedErrors(counted []loggedError, log string) []loggedError {
-	index := map[string]int{}
-	for i, e := range counted {
-		index[variablePart.ReplaceAllString(e.reason, "")] = i
-	}
 	ownProcesses := map[string]bool{}
 	for line := range strings.Lines(log) {
 		timestamp, text, _ := strings.Cut(line, " ")
@@ -67,17 +64,12 @@ func addLoggedErrors(counted []loggedError, log string) []loggedError {
 			ownProcesses[pid] = true
 		}
 		reason := clientError.FindString(text)
-		if reason == "" || ownProcesses[pid] || routineError.MatchString(reason) {
+		if reason == "" || ownProcesses[pid] || routineError.MatchString(text) {
 			continue
 		}
-		key := variablePart.ReplaceAllString(reason, "")
-		i, known := index[key]
-		if !known {
-			if len(counted) == maxLoggedErrors {
-				continue
-			}
+		i := slices.IndexFunc(counted, func(e loggedError) bool { return e.reason == reason })
+		if i < 0 {
 			i = len(counted)
-			index[key] = i
 			counted = append(counted, loggedError{reason: reason})
 		}
 		counted[i].count++
@@ -90,7 +82,8 @@ func addLoggedErrors(counted []loggedError, log string) []loggedError {
 
 // Crash describes a container that has recently exited without being asked to.
 type Crash struct {
-	// Restarts is how often Docker has restarted the container since it was last started on purpose.
+	// Restarts is how often Docker has restarted the container since it was last started on purpose. That
+	// includes earlier restarts that were not crashes.
 	Restarts int `json:"restarts"`
 	// OutOfMemory is true if the kernel has killed one of the container's processes for lack of memory.
 	OutOfMemory bool `json:"outOfMemory"`
@@ -98,7 +91,8 @@ type Crash struct {
 	Reason string `json:"reason"`
 }
 
-// observeCrash returns the zero value unless a container has crashed recently.
+// observeCrash returns the zero value unless a container's last exit was recent, and was a crash. Docker also
+// restarts a container after a backup and after a repair.
 func observeCrash(ctx context.Context, c *cluster.Cluster, name string, condition cluster.Condition) Crash {
 	restarted := condition.Restarts > 0 && condition.State != "exited"
 	longAgo := condition.State == stateRunning && time.Since(condition.Exited) > crashWindow
@@ -109,34 +103,37 @@ func observeCrash(ctx context.Context, c *cluster.Cluster, name string, conditio
 	defer cancel()
 	crash := Crash{Restarts: condition.Restarts, OutOfMemory: condition.OOMKilled}
 	since := condition.Exited.Add(-errorWindow)
-	log, err := c.Logs(ctx, name, since, condition.Exited)
-	crash.Reason = exitReason(log)
-	if err == nil && !crash.OutOfMemory {
-		crash.OutOfMemory, err = c.RanOutOfMemory(ctx, name, since, condition.Exited)
+	// If the engine cannot return the log or the events, a node that is down is still reported as such.
+	log, _ := c.Logs(ctx, name, since, condition.Exited)
+	crash.Reason = crashReason(log)
+	if !crash.OutOfMemory {
+		crash.OutOfMemory, _ = c.RanOutOfMemory(ctx, name, since, condition.Exited)
 	}
-	if err != nil {
-		crash.Reason += fmt.Sprintf(" (%v)", err)
+	if crash.Reason == "" && !crash.OutOfMemory {
+		return Crash{}
 	}
+	crash.Reason = cmp.Or(crash.Reason, "no error")
 	return crash
 }
 
-// exitReason returns the last two fatal errors in a log, which are usually RabbitMQ's and the agent's. If
-// there are none, it returns the last line.
-func exitReason(log string) string {
+// crashReason returns the last two fatal errors in a log, which are usually RabbitMQ's and the agent's. It returns
+// "" if there are none, or if the last exit was asked for.
+func crashReason(log string) string {
 	var fatal []string
-	last := "the log is empty"
+	requested := false
 	for line := range strings.Lines(log) {
 		_, text, _ := strings.Cut(strings.TrimSpace(line), " ")
-		if text == "" {
+		requested = requested || requestedExit.MatchString(text)
+		if !fatalLine.MatchString(text) {
 			continue
 		}
-		last = fmt.Sprintf("%.300s", text)
-		if fatalLine.MatchString(text) {
-			fatal = append(fatal, last)
+		fatal = append(fatal, fmt.Sprintf("%.300s", text))
+		if requested {
+			fatal, requested = nil, false
 		}
 	}
-	if len(fatal) == 0 {
-		return last
+	if requested {
+		return ""
 	}
 	return strings.Join(slices.Compact(fatal[max(0, len(fatal)-2):]), "; ")
 }

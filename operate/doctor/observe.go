@@ -14,8 +14,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"warren/internal/observe"
+	"warren/internal/peer"
 	"warren/internal/plan"
 	"warren/internal/rabbitmq"
+	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -26,16 +28,69 @@ const execTimeout = 5 * time.Second
 
 // Observe returns the status of every node, queue and load balancer. A node that does not respond is
 // recorded in the status and is not an error. Observe fails only if a Docker engine returns an error or ctx
-// is done. It is cheap enough for polling, but only [Check] finds out whether clients are served.
+// is done. It is cheap enough for polling, because it uses what the agents and RabbitMQ's public interfaces
+// already know. Only [Check] finds out whether clients are served.
 func Observe(ctx context.Context, c *cluster.Cluster) (Status, error) {
-	return observeStatus(ctx, c, observe.Quick, true)
+	return observeStatus(ctx, c, observe.Listed)
 }
 
-// observeStatus implements [Observe]. withPublishers specifies whether to count the publishing channels,
-// whose statistics are expensive to collect and several seconds old.
-func observeStatus(
-	ctx context.Context, c *cluster.Cluster, detail observe.Detail, withPublishers bool,
-) (Status, error) {
+// settleTime is how long a queue that is being declared or deleted may look broken.
+const settleTime = 3 * time.Second
+
+// observeSettled is like observeStatus, but looks a second time at queues that have failed although their nodes
+// work. Applications declare and delete queues all the time, and each of those is briefly without a leader.
+func observeSettled(ctx context.Context, c *cluster.Cluster, detail observe.Detail) (Status, error) {
+	status, err := observeStatus(ctx, c, detail)
+	if err != nil {
+		return status, err
+	}
+	suspects := status.failedQueues()
+	if len(suspects) == 0 || len(status.respondingNodes()) < len(status.Nodes) {
+		return status, nil
+	}
+	_ = wait.Sleep(ctx, settleTime) // If ctx is done, observeStatus reports it.
+	later, err := observeStatus(ctx, c, detail)
+	if err != nil {
+		return later, err
+	}
+	return status.settle(suspects, later), nil
+}
+
+// failedQueues returns the set of the queues that have a failure.
+func (s *Status) failedQueues() map[plan.QueueID]bool {
+	failed := map[plan.QueueID]bool{}
+	for _, p := range s.queueProblems() {
+		if p.Severity == Failure {
+			failed[p.Queue] = true
+		}
+	}
+	return failed
+}
+
+// settle returns the status with the suspects as they are in a later status. It omits the suspects that have
+// been deleted since.
+func (s Status) settle(suspects map[plan.QueueID]bool, later Status) Status {
+	if later.QueuesError != "" {
+		return s
+	}
+	current := map[plan.QueueID]plan.Queue{}
+	for _, q := range later.Queues {
+		current[q.QueueID] = q
+	}
+	var queues []plan.Queue
+	for _, q := range s.Queues {
+		if !suspects[q.QueueID] {
+			queues = append(queues, q)
+		} else if now, exists := current[q.QueueID]; exists {
+			queues = append(queues, now)
+		}
+	}
+	s.Queues, s.state.Queues = queues, queues
+	return s
+}
+
+// observeStatus implements [Observe] with the given detail.
+func observeStatus(ctx context.Context, c *cluster.Cluster, detail observe.Detail) (Status, error) {
 	status := Status{
 		Time: time.Now(), Nodes: make([]NodeStatus, len(c.Nodes())),
 		Series: c.Outputs().RabbitMQSeries, Username: c.Outputs().Username,
@@ -45,6 +100,7 @@ func observeStatus(
 	// Each node is observed both through its Docker engine and through its management API.
 	containers := make([]nodeContainer, len(c.Nodes()))
 	probes := make([]observe.Probe, len(c.Nodes()))
+	counts := make([]queueCounts, len(c.Nodes()))
 	nonce := rand.Text()
 	group, groupCtx := errgroup.WithContext(ctx)
 	var apiRequests sync.WaitGroup
@@ -58,6 +114,8 @@ func observeStatus(
 			containers[i], err = observeContainer(groupCtx, c, node, nonce)
 			if containers[i].State != stateRunning {
 				cancelAPI() // A paused node would never respond.
+			} else if detail == observe.Listed && containers[i].probe.AMQP {
+				counts[i], _ = c.QueueCounts(groupCtx, node) // On failure, the counts are unknown.
 			}
 			return err
 		})
@@ -78,12 +136,14 @@ func observeStatus(
 		return err
 	})
 
-	// If every node has responded, a quick observation reads the queues without waiting for the engines, because
+	// If every node has responded, a cheap observation reads the queues without waiting for the engines, because
 	// logging in to a remote engine is slow. The result is used if the engines confirm that all nodes run.
 	apiRequests.Wait()
-	var contents *clusterContents
-	if detail == observe.Quick && len(status.respondingNodes()) == len(status.Nodes) {
-		contents = readContents(groupCtx, c, status.respondingNodes(), probes, detail, withPublishers)
+	var state plan.State
+	var queuesErr error
+	readEarly := detail != observe.Full && len(status.respondingNodes()) == len(status.Nodes)
+	if readEarly {
+		state, queuesErr = observe.FromOutside(groupCtx, c.RabbitMQ(), probes, detail)
 	}
 	if err := group.Wait(); err != nil {
 		return Status{}, fmt.Errorf("observing the cluster: %w", err)
@@ -93,69 +153,36 @@ func observeStatus(
 		container.addTo(&status.Nodes[i], &probes[i])
 	}
 	allRunning := !slices.ContainsFunc(probes, func(p observe.Probe) bool { return !p.VM })
-	if contents != nil && allRunning {
-		contents.state.Nodes = observe.NodesFromOutside(ctx, c.RabbitMQ(), probes)
+	if readEarly && allRunning {
+		state.Nodes = observe.NodesFromOutside(ctx, c.RabbitMQ(), probes)
 	} else {
-		contents = readContents(ctx, c, status.respondingNodes(), probes, detail, withPublishers)
-	}
-
-	status.setState(contents.state, contents.queuesErr)
-	status.Publishers = contents.publishers
-	status.unobserved = contents.unobserved()
-	for _, b := range status.LoadBalancers {
-		if b.Error == "" && b.Connections.Limit == 0 {
-			status.unobserved = append(status.unobserved, "count the connections of "+b.Container)
-		}
-	}
-	for i, n := range status.Nodes {
-		status.Nodes[i].Connections = contents.connections[n.NodeName]
+		state, queuesErr = observe.FromOutside(ctx, c.RabbitMQ(), probes, detail)
 	}
 	if err := ctx.Err(); err != nil {
 		return Status{}, fmt.Errorf("observing the cluster: %w", context.Cause(ctx))
 	}
+
+	status.setState(state, queuesErr)
+	for i, n := range status.Nodes {
+		status.addCounts(n, counts[i])
+	}
 	return status, nil
 }
 
-// clusterContents describes the queues and the clients of a cluster.
-type clusterContents struct {
-	// state contains no queues if queuesErr is set.
-	state     plan.State
-	queuesErr error
-	// connections maps the Erlang name of each node to its number of AMQP connections.
-	connections map[string]int
-	publishers  Publishers
-	// connectionsErr and publishersErr are set if the corresponding counts are unknown.
-	connectionsErr, publishersErr error
-}
+// queueCounts contains the counts that one node has for its queues.
+type queueCounts = map[rabbitmq.QueueName]rabbitmq.QueueCounts
 
-// unobserved describes the counts that are unknown.
-func (c *clusterContents) unobserved() (reasons []string) {
-	if c.connectionsErr != nil {
-		reasons = append(reasons, "count the connections: "+c.connectionsErr.Error())
+// addCounts fills in the counts of the queues that a node leads. A former leader can have outdated counts.
+func (s *Status) addCounts(n NodeStatus, counts queueCounts) {
+	for i := range s.Queues {
+		q := &s.Queues[i]
+		reported, found := counts[rabbitmq.QueueName(q.QueueID)]
+		if found && (string(q.Leader) == n.NodeName || q.Leader == "") {
+			q.Messages = plan.Known(reported.Messages)
+			q.Unacknowledged = plan.Known(reported.Unacknowledged)
+			q.Consumers = plan.Known(reported.Consumers)
+		}
 	}
-	if c.publishersErr != nil {
-		reasons = append(reasons, "check whether publishers receive confirms: "+c.publishersErr.Error())
-	}
-	if slices.ContainsFunc(c.state.Queues, func(q plan.Queue) bool { return q.Consumers.Or(-1) < 0 }) {
-		reasons = append(reasons, "count the consumers")
-	}
-	return reasons
-}
-
-// readContents queries the responding nodes for the cluster's queues and clients.
-func readContents(
-	ctx context.Context, c *cluster.Cluster, responding []topology.NodeOutput, probes []observe.Probe,
-	detail observe.Detail, withPublishers bool,
-) *clusterContents {
-	var contents clusterContents
-	var wg sync.WaitGroup
-	wg.Go(func() { contents.connections, contents.connectionsErr = countConnections(ctx, c, responding, "") })
-	if withPublishers && len(responding) > 0 {
-		wg.Go(func() { contents.publishers, contents.publishersErr = observePublishers(ctx, c, responding[0]) })
-	}
-	contents.state, contents.queuesErr = observe.FromOutside(ctx, c.RabbitMQ(), probes, detail)
-	wg.Wait()
-	return &contents
 }
 
 func observeLoadBalancer(
@@ -259,6 +286,7 @@ func (c nodeContainer) addTo(status *NodeStatus, probe *observe.Probe) {
 	status.Crash = c.crash
 	status.ContainerMemory = c.MemoryLimit
 	status.Agent = probe.Agent
+	status.Connections = status.agentReport().Connections
 	status.VolumeMissing = c.volumeMissing
 	status.CookieDigest = c.cookieDigest
 	status.probeFailed = c.probeFailed
@@ -314,6 +342,7 @@ func (s *Status) setState(state plan.State, queuesErr error) {
 		n, observed := &s.Nodes[i], &s.state.Nodes[i]
 		observed.HasContainer = plan.Known(n.State != cluster.StateMissing)
 		n.Drained = observed.State == plan.Maintenance
+		s.markStoppedReplicas(*n)
 		for _, q := range s.Queues {
 			hostsQueue := slices.Contains(hostingNodes(&q), observed.Name)
 			if hostsQueue {
@@ -321,6 +350,23 @@ func (s *Status) setState(state plan.State, queuesErr error) {
 			}
 			if q.Leader == observed.Name || hostsQueue && !q.Replicated() {
 				n.Leaders++
+			}
+		}
+	}
+}
+
+// markStoppedReplicas marks the replicas as offline that a node's agent reports as stopped. That only applies to
+// replicas that have not been queried, which the list of queues shows as online whenever their node is running.
+func (s *Status) markStoppedReplicas(n NodeStatus) {
+	for i := range s.Queues {
+		q := &s.Queues[i]
+		if _, stopped := n.agentProblem(peer.ReplicaStopped, q.QueueID); !stopped {
+			continue
+		}
+		for j := range q.Replicas {
+			r := &q.Replicas[j]
+			if _, queried := r.Voter.Get(); string(r.Node) == n.NodeName && !queried {
+				r.Online = plan.Known(false)
 			}
 		}
 	}
@@ -383,94 +429,4 @@ func parseProbe(output string, probe *observe.Probe) (cookieDigest string) {
 	}
 	digest, _, _ := strings.Cut(lines[3], " ")
 	return strings.TrimSpace(digest)
-}
-
-// Publishers counts the channels that are currently publishing with confirms (Active), and how many of them
-// are not receiving any confirms (Unconfirmed).
-type Publishers struct {
-	Active      int `json:"active"`
-	Unconfirmed int `json:"unconfirmed"`
-}
-
-// channel is an entry in the management API's list of channels.
-type channel struct {
-	// UsesConfirms is true if the channel is in confirm mode.
-	UsesConfirms bool `json:"confirm"`
-	// Outstanding is the number of published messages that have not been confirmed yet.
-	Outstanding int `json:"messages_unconfirmed"`
-	// IdleSince is set once the channel has been idle for a second or more. Reductions measures the CPU work
-	// of the channel's Erlang process.
-	IdleSince  any          `json:"idle_since"`
-	Reductions rate         `json:"reductions_details"`
-	Stats      messageStats `json:"message_stats"`
-}
-
-// messageStats contains the message counts and rates of a channel or a queue.
-type messageStats struct {
-	// Publish and Confirm are the total numbers of publishes and confirms.
-	Publish, Confirm int64
-	Published        rate `json:"publish_details"`
-	Confirmed        rate `json:"confirm_details"`
-	Dropped          rate `json:"drop_unroutable_details"`
-	Returned         rate `json:"return_unroutable_details"`
-	Redelivered      rate `json:"redeliver_details"`
-	Acknowledged     rate `json:"ack_details"`
-}
-
-// UnmarshalJSON also accepts an empty array, which RabbitMQ sends if it has none of the requested columns.
-func (s *messageStats) UnmarshalJSON(data []byte) error {
-	if string(data) == "[]" {
-		return nil
-	}
-	type plain messageStats
-	return json.Unmarshal(data, (*plain)(s))
-}
-
-// rate is a rate per second. Rate covers the last five seconds, and Average the last ten.
-type rate struct {
-	Rate    float64
-	Average float64 `json:"avg_rate"`
-}
-
-// observePublishers counts the publishing channels. It fails if the statistics are
-// unavailable, for example while a node is frozen.
-func observePublishers(
-	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
-) (Publishers, error) {
-	var channels []channel
-	const path = "channels?msg_rates_age=10&msg_rates_incr=5&" +
-		"columns=confirm,messages_unconfirmed,idle_since,reductions_details.rate,message_stats.publish," +
-		"message_stats.confirm,message_stats.publish_details.rate,message_stats.confirm_details.rate," +
-		"message_stats.confirm_details.avg_rate"
-	if err := c.Get(ctx, node, path, &channels); err != nil {
-		return Publishers{}, err
-	}
-	return countPublishers(channels), nil
-}
-
-// countPublishers counts the channels that are receiving confirms or waiting for them. A channel that
-// waits, but has received no confirm in the last five seconds, also counts as Unconfirmed.
-func countPublishers(channels []channel) (p Publishers) {
-	for _, c := range channels {
-		// The channel is waiting for confirms if it publishes at least one message per second, or if it has
-		// unconfirmed messages and is either still publishing or idle. A publish rate below one per second is not
-		// enough on its own, because a single message may have been in flight when the statistics were sampled.
-		publishRate := c.Stats.Published.Rate
-		waiting := publishRate >= 1 || c.Outstanding > 0 && (publishRate > 0 || c.IdleSince != nil)
-		// A channel that is blocked in a call to a queue stops reporting statistics, so only its totals are
-		// reliable. Such a channel is not idle, but does no CPU work. A total of publishes above the total of
-		// confirms does not prove a stall on its own, because every message that was ever rejected also adds to
-		// the difference.
-		blocked := c.IdleSince == nil && c.Reductions.Rate == 0
-		stalled := c.Stats.Publish > c.Stats.Confirm && c.Stats.Confirmed.Average == 0 &&
-			(blocked || c.Outstanding > 0)
-		switch {
-		case c.Stats.Confirmed.Rate > 0:
-			p.Active++
-		case c.UsesConfirms && (waiting || stalled):
-			p.Active++
-			p.Unconfirmed++
-		}
-	}
-	return p
 }

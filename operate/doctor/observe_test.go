@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"encoding/json"
 	"fmt"
 	"net"
 	"net/http"
@@ -15,6 +14,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/observe"
+	"warren/internal/peer"
+	"warren/internal/plan"
+	"warren/internal/rabbitmq"
 )
 
 // The test runs the probe script locally, with the same command line as in a container.
@@ -43,33 +45,54 @@ func TestProbeDistinguishesCookiesWithoutRevealingThem(t *testing.T) {
 	assert.Empty(t, probe("a nonce", ""))
 }
 
-func TestCountPublishers(t *testing.T) {
-	// In the table below, each key is a channel as the management API lists it, and each value is {Active,
-	// Unconfirmed}: whether the channel counts as publishing with confirms, and whether it counts as receiving
-	// none. The two constants are unterminated JSON fragments. publishRate is a publish rate of 20 messages
-	// per second, and unconfirmedTotals is the start of a channel that has counted more publishes than
-	// confirms.
-	const publishRate = `"message_stats":{"publish_details":{"rate":20}`
-	const unconfirmedTotals = `{"confirm":true,"message_stats":{"publish":1058,"confirm":930`
-	for channelJSON, want := range map[string]Publishers{
-		unconfirmedTotals + `}}`: {1, 1}, // blocked
-		unconfirmedTotals + `},"messages_unconfirmed":9,"reductions_details":{"rate":7}}`: {1, 1}, // in flow control
-		unconfirmedTotals + `},"idle_since":"10:00"}`:                                     {},     // some messages were rejected
-		unconfirmedTotals + `},"reductions_details":{"rate":7}}`:                          {},     // some were rejected, and it is busy consuming
-		unconfirmedTotals + `,"confirm_details":{"avg_rate":0.1}}}`:                       {},     // some were rejected, and it publishes slowly
-
-		`{"confirm":true,` + publishRate + `,"confirm_details":{"rate":19}}}`: {1, 0},
-		`{"confirm":true,` + publishRate + `}}`:                               {1, 1}, // the queue rejects messages
-		`{"confirm":true,"messages_unconfirmed":1,"idle_since":"10:00"}`:      {1, 1}, // waiting for a confirm
-		`{"confirm":true,"messages_unconfirmed":50}`:                          {},     // just started
-		`{"confirm":true,"idle_since":"10:00"}`:                               {},
-		`{"confirm":true,"message_stats":{"publish_details":{"rate":0.2}}}`:   {},
-		`{"confirm":false,` + publishRate + `}}`:                              {},
-	} {
-		var c channel
-		require.NoError(t, json.Unmarshal([]byte(channelJSON), &c))
-		assert.Equal(t, want, countPublishers([]channel{c}), channelJSON)
+func TestQueuesThatComeAndGoAreNotAccused(t *testing.T) {
+	withQueues := func(leaders map[string]string) Status {
+		fixture := healthyStatus()
+		template := fixture.Queues[0]
+		fixture.Queues = nil
+		for name, leader := range leaders {
+			template.Name, template.Leader = name, leader
+			fixture.Queues = append(fixture.Queues, template)
+		}
+		return fixture.observedStatus()
 	}
+	first := withQueues(map[string]string{"being declared": "", "being deleted": "", "broken": ""})
+	later := withQueues(map[string]string{"being declared": "rabbit@rabbit1", "broken": "", "new": ""})
+	settled := first.settle(first.failedQueues(), later)
+	assert.Equal(t, map[plan.QueueID]bool{{VHost: "/", Name: "broken"}: true}, settled.failedQueues())
+
+	later = Status{QueuesError: "no node answers"}
+	assert.Len(t, first.settle(first.failedQueues(), later).Queues, 3)
+}
+
+func TestAgentsCorrectTheListOfQueues(t *testing.T) {
+	status := healthyStatus().observedStatus()
+	for i := range status.Queues[0].Replicas {
+		status.Queues[0].Replicas[i].Voter = plan.Maybe[bool]{} // The list does not show voters.
+	}
+	status.Nodes[2].Agent = &peer.Status{Node: &peer.Node{
+		Problems: []peer.Problem{{Kind: peer.ReplicaStopped, VHost: "/", Name: "ha_queue"}},
+	}}
+	status.setState(status.state, nil)
+	assert.Equal(t, []plan.NodeName{"rabbit@rabbit3"}, status.Queues[0].Offline())
+	assert.False(t, status.Healthy())
+}
+
+func TestCountsComeFromTheLeader(t *testing.T) {
+	status := healthyStatus().observedStatus()
+	for i, n := range status.Nodes {
+		counts, err := rabbitmq.ParseQueueCounts(fmt.Sprintf(`HTTP/1.1 200 OK
+# TYPE rabbitmq_detailed_queue_messages gauge
+rabbitmq_detailed_queue_messages{vhost="/",queue="ha_queue"} 10%d
+rabbitmq_detailed_queue_messages_unacked{vhost="/",queue="ha_queue"} 40
+rabbitmq_detailed_queue_consumers{vhost="/",queue="ha_queue"} 2
+`, i))
+		require.NoError(t, err)
+		status.addCounts(n, counts)
+	}
+	q := status.Queues[0]
+	assert.Equal(t, []plan.Maybe[int]{plan.Known(100), plan.Known(40), plan.Known(2)},
+		[]plan.Maybe[int]{q.Messages, q.Unacknowledged, q.Consumers})
 }
 
 func TestProbeQueriesTheAgent(t *testing.T) {

@@ -72,15 +72,16 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 		}
 		assert.Empty(t, livetest.Diagnoses(t, c))
 	})
-	t.Run("stuck consumer", func(t *testing.T) {
+	t.Run("consumer with long jobs", func(t *testing.T) {
 		channel := openChannel(t)
 		require.NoError(t, channel.Qos(40, 0, false))
 		_, err := channel.Consume(queue, "", false, false, false, false, nil)
 		require.NoError(t, err)
-		d := waitForDiagnosis(t, c, "consumer-stuck")
-		_, q := check(t)
-		assert.Equal(t, plan.Known(40), q.Unacknowledged)
-		runDockerFixes(t, d)
+		require.Eventually(t, func() bool {
+			_, q := check(t)
+			return q.Unacknowledged.Is(40) && q.Consumers.Is(1)
+		}, livetest.RecoveryTimeout, time.Second)
+		assert.Empty(t, livetest.Diagnoses(t, c))
 	})
 	t.Run("redelivery loop", func(t *testing.T) {
 		channel := openChannel(t)
@@ -95,7 +96,6 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 				_ = delivery.Reject(true) // This fails once the test has closed the connection.
 			}
 		}()
-		waitForDiagnosis(t, c, "redelivery-loop") // The statistics of the queue can arrive a little later.
 		assert.Contains(t, waitForDiagnosis(t, c, "redelivery-loop").Summary, "poisoned")
 	})
 	t.Run("full queue", func(t *testing.T) {
@@ -103,39 +103,6 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 			`{"max-length":9,"overflow":"reject-publish"}`)
 		defer ctl(t, node, "clear_policy", "full")
 		follow(t, "queue-full", queue, "list_")
-	})
-	t.Run("quorum queue that was full", func(t *testing.T) {
-		channel := openChannel(t)
-		_, err := channel.QueueDeclare("small", true, false, false, false,
-			amqp.Table{"x-queue-type": "quorum", "x-max-length": 20, "x-overflow": "reject-publish"})
-		require.NoError(t, err)
-		defer ctl(t, node, "delete_queue", "small")
-		// Without confirms, a get could overtake the last messages, and the queue would never be full.
-		require.NoError(t, channel.Confirm(false))
-		isAccepted := func() bool {
-			confirm, err := channel.PublishWithDeferredConfirm("", "small", false, false, amqp.Publishing{})
-			require.NoError(t, err)
-			return confirm.Wait()
-		}
-		for range 21 {
-			require.True(t, isAccepted())
-		}
-		for range 3 {
-			_, _, err := channel.Get("small", true)
-			require.NoError(t, err)
-		}
-		require.False(t, isAccepted(), "the queue should still reject messages below its limit")
-		waitForDiagnosis(t, c, "queue-full")
-	})
-	t.Run("ignored binding", func(t *testing.T) {
-		channel := openChannel(t)
-		for _, exchange := range []string{"amq.direct", "amq.fanout", "amq.topic"} {
-			require.NoError(t, channel.QueueBind(queue, "a.*.#", exchange, false, nil))
-		}
-		ctl(t, node, "eval", `T = rabbit_khepri_route_by_source_key, sys:replace_state(ets:info(T, owner),
-			fun(S) -> ets:delete(T, {{resource, <<"/">>, exchange, <<"amq.direct">>}, <<"a.*.#">>}), S end), ok.`)
-		assert.NotRegexp(t, "fanout|topic", waitForDiagnosis(t, c, "binding-ignored").Summary)
-		require.NoError(t, channel.QueueUnbind(queue, "a.*.#", "amq.direct", nil))
 	})
 	t.Run("connection that is blocked without an alarm", func(t *testing.T) {
 		channel := openChannel(t)
@@ -170,9 +137,17 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 	})
 	t.Run("limits", func(t *testing.T) {
 		ctl(t, node, "set_user_limits", c.Outputs().Username, `{"max-channels":0}`)
-		follow(t, "client-check-failed", "limit", "set_user_limits")
+		follow(t, "limit-reached", "limit", "list_")
+		ctl(t, node, "clear_user_limits", c.Outputs().Username, "all")
 		ctl(t, node, "eval", "application:set_env(rabbit, connection_max, 0).")
 		follow(t, "client-check-failed", "node connection limit", "set_env")
+	})
+	t.Run("hung classic queue", func(t *testing.T) {
+		livetest.DeclareQueue(t, c, "classic", map[string]any{"x-queue-type": "classic"})
+		const queueProcess = `{ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, <<"classic">>)),
+			P = amqqueue:get_pid(Q), `
+		ctl(t, node, "eval", queueProcess+"sys:suspend(P).")
+		follow(t, "process-hung", "queue classic", "sys:resume")
 	})
 	t.Run("memory alarm", func(t *testing.T) {
 		ctl(t, node, "set_vm_memory_high_watermark", "absolute", "1000000")

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"warren/internal/plan"
+	"warren/topology"
 )
 
 // Kind identifies a type of problem, such as "cookie-mismatch".
@@ -27,9 +28,9 @@ const (
 type Severity string
 
 const (
-	// Failure means that the cluster is not working as it should.
+	// Failure means that clients are not served, that redundancy is lost, or that this could not be checked.
 	Failure Severity = "failure"
-	// Warning means that the cluster works, but needs attention.
+	// Warning means anything else that is worth knowing, such as advice or a limit that has been reached.
 	Warning Severity = "warning"
 )
 
@@ -121,7 +122,12 @@ func applyRules[Subject any](
 func (s Status) Problems() []Problem {
 	problems := s.clusterProblems()
 	for _, sidecar := range s.Sidecars {
-		problems = applyRules(problems, &s, sidecarRules, sidecar, Problem{Subject: sidecar.Container})
+		for _, p := range applyRules(nil, &s, sidecarRules, sidecar, Problem{Subject: sidecar.Container}) {
+			if sidecar.Role != topology.RoleVirtualAddress {
+				p.Severity = Warning // Clients do not depend on monitoring.
+			}
+			problems = append(problems, p)
+		}
 	}
 	return problems
 }
@@ -140,14 +146,7 @@ func (s *Status) clusterProblems() (problems []Problem) {
 	for _, n := range s.Nodes {
 		problems = applyRules(problems, s, uniformityRules, n, Problem{Subject: n.Name})
 	}
-	for i := range s.Queues {
-		q := &s.Queues[i]
-		rules := classicRules
-		if q.Replicated() {
-			rules = replicaRules
-		}
-		problems = applyRules(problems, s, rules, q, problemOfQueue(q.QueueID))
-	}
+	problems = append(problems, s.queueProblems()...)
 	problems = applyRules(problems, s, clusterRules, struct{}{}, Problem{})
 	for _, n := range s.Nodes {
 		problems = applyRules(problems, s, nodeWarnings, n, Problem{Subject: n.Name})
@@ -159,17 +158,24 @@ func (s *Status) clusterProblems() (problems []Problem) {
 				Problem{Subject: entry.node.Name, Container: b.Container})
 		}
 	}
-	if s.Spread != nil {
-		for _, n := range s.Spread.Nodes {
-			problems = applyRules(problems, s, spreadRules, n,
-				Problem{Subject: n.Node, Container: s.LoadBalancer.Container})
-		}
-	}
 	for _, c := range s.Certificates {
 		problems = applyRules(problems, s, certificateRules, c, Problem{Subject: c.Subject})
 	}
 	for _, failure := range s.DisabledFeatures {
 		problems = applyRules(problems, s, featureRules, failure, Problem{Subject: string(failure.Feature)})
+	}
+	return problems
+}
+
+// queueProblems returns the problems of the queues and their replicas.
+func (s *Status) queueProblems() (problems []Problem) {
+	for i := range s.Queues {
+		q := &s.Queues[i]
+		rules := classicRules
+		if q.Replicated() {
+			rules = replicaRules
+		}
+		problems = applyRules(problems, s, rules, q, problemOfQueue(q.QueueID))
 	}
 	return problems
 }

@@ -123,7 +123,7 @@ func problemTests() []problemTest {
 			setUnresponsive(&s.Nodes[1], "running", true, false)
 			s.Nodes[1].Drained = true
 		}},
-		{"node-type-mismatch", node, Failure, "a disc node but should be a ram node", func(s *statusFixture) {
+		{"node-type-mismatch", node, Warning, "a disc node but should be a ram node", func(s *statusFixture) {
 			s.Nodes[1].Type = topology.RAM
 		}},
 		{"membership-mismatch", node, Failure, "does not count rabbit1, rabbit3",
@@ -175,28 +175,24 @@ func problemTests() []problemTest {
 			func(s *statusFixture) {
 				s.LoadBalancers[0].Connections = Usage{80, 100}
 			}},
-		{"no-publisher-confirms", "", Failure, "2 of 3 publishing channels are not receiving confirms",
-			func(s *statusFixture) {
-				s.Publishers = Publishers{Active: 3, Unconfirmed: 2}
-			}},
 		{"cookie-mismatch", node, Failure, "differs from the cookie of the other nodes", func(s *statusFixture) {
 			s.Nodes[1].CookieDigest = "another"
 		}},
 		{"cookie-unreadable", node, Failure, "cannot be read",
 			func(s *statusFixture) { s.Nodes[1].CookieDigest = "" }},
-		{"version-mismatch", node, Failure, "is 4.2.0, but other nodes have 4.3.6", func(s *statusFixture) {
+		{"version-mismatch", node, Warning, "is 4.2.0, but other nodes have 4.3.6", func(s *statusFixture) {
 			s.Nodes[1].Version = "4.2.0"
 		}},
-		{"version-mismatch", node, Failure, "Erlang version is 27.0", func(s *statusFixture) {
+		{"version-mismatch", node, Warning, "Erlang version is 27.0", func(s *statusFixture) {
 			s.Nodes[1].ErlangVersion = "27.0"
 		}},
 		{"series-mismatch", node, Warning, "runs RabbitMQ 4.3.6, but the stack outputs specify 4.4",
 			func(s *statusFixture) {
 				s.Series = "4.4"
 			}},
-		{"feature-flag-mismatch", node, Failure, "is missing the feature flags khepri_db",
+		{"feature-flag-mismatch", node, Warning, "is missing the feature flags khepri_db",
 			func(s *statusFixture) { s.Nodes[1].FeatureFlags = []string{"quorum_queue"} }},
-		{"feature-flag-mismatch", node, Failure, "has the feature flags new_flag enabled",
+		{"feature-flag-mismatch", node, Warning, "has the feature flags new_flag enabled",
 			func(s *statusFixture) { s.Nodes[1].FeatureFlags = []string{"khepri_db", "new_flag", "quorum_queue"} }},
 		{"queue-listing-failed", "", Failure, "no node answers", func(s *statusFixture) {
 			s.Queues = nil
@@ -284,7 +280,7 @@ func problemTests() []problemTest {
 			func(s *statusFixture) { s.Sidecars[0].State = cluster.StateMissing }},
 		{"sidecar-unhealthy", "warren-test-keepalived", Failure, "its health check fails: no such file",
 			func(s *statusFixture) { s.Sidecars[0].Health, s.Sidecars[0].Reason = "unhealthy", "no such\n file" }},
-		{"sidecar-down", "warren-test-alertmanager", Failure,
+		{"sidecar-down", "warren-test-alertmanager", Warning,
 			"Alertmanager, which sends alert notifications, is exited",
 			func(s *statusFixture) {
 				s.Sidecars = append(s.Sidecars, SidecarStatus{Container: "warren-test-alertmanager",
@@ -300,12 +296,6 @@ func problemTests() []problemTest {
 				{Subject: "rabbit2", Expires: s.Time.Add(31 * 24 * time.Hour)},
 			}
 		}},
-		{"connections-unbalanced", node, Failure, "none of 6 test connections, but sent 3 to rabbit1, 3 to rabbit3",
-			func(s *statusFixture) {
-				// Six test connections were opened. Each entry contains a node, the connections that it had before the
-				// test, and the test connections that reached it.
-				s.Spread = &Spread{6, []NodeSpread{{"rabbit1", 0, 3}, {"rabbit2", 0, 0}, {"rabbit3", 0, 3}}}
-			}},
 	}
 }
 
@@ -352,10 +342,10 @@ func kindsOf[Subject any](lists ...[]rule[Subject]) (kinds []Kind) {
 func allKinds() []Kind {
 	return slices.Concat(kindsOf(nodeRules, uniformityRules, nodeWarnings), kindsOf(memberRules),
 		kindsOf(classicRules, replicaRules), kindsOf(majorityRules, clusterRules), kindsOf(balancerRules),
-		kindsOf(serverRules), kindsOf(spreadRules), kindsOf(certificateRules), kindsOf(sidecarRules),
+		kindsOf(serverRules), kindsOf(certificateRules), kindsOf(sidecarRules),
 		kindsOf(featureRules), kindsOf(agentRules), kindsOf(clientRules), kindsOf(processRules),
-		kindsOf(groupRules), kindsOf(inspectionRules), kindsOf(loadRules), kindsOf(consumerRules),
-		kindsOf(limitRules), kindsOf(trafficRules), kindsOf(logRules), kindsOf(uncheckedRules))
+		kindsOf(groupRules), kindsOf(inspectionRules), kindsOf(loadRules), kindsOf(deliveryRules),
+		kindsOf(publisherRules), kindsOf(logRules), kindsOf(uncheckedRules))
 }
 
 func TestQueuesInJSON(t *testing.T) {
@@ -470,16 +460,6 @@ func TestMinorityNodeMayBeKeptFromClients(t *testing.T) {
 	for _, problem := range status.Problems() {
 		assert.NotEqual(t, Kind("backend-server-down"), problem.Kind, problem)
 	}
-}
-
-func TestNodeWithMoreSessionsMayGetNoConnections(t *testing.T) {
-	status := healthyStatus()
-	// Each NodeSpread contains a node, its sessions (the connections that it had before the test), and the
-	// test connections that reached it.
-	status.Spread = &Spread{6, []NodeSpread{{"rabbit1", 0, 3}, {"rabbit2", 9, 0}, {"rabbit3", 0, 3}}}
-	assert.Empty(t, status.Problems())
-	status.Spread = &Spread{6, []NodeSpread{{"rabbit1", 5, 0}, {"rabbit2", 5, 1}, {"rabbit3", 0, 5}}}
-	assert.Empty(t, status.Problems(), "the last connection could go to any node")
 }
 
 func TestQueueMayHaveFewerReplicasThanNodes(t *testing.T) {

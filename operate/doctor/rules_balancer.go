@@ -1,10 +1,8 @@
 package doctor
 
 import (
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"warren/operate/cluster"
 	"warren/topology/monitoring"
@@ -27,7 +25,7 @@ var balancerRules = []rule[LoadBalancerStatus]{
 	{
 		kind: "connections-near-limit", isWarning: true,
 		check: func(s *Status, b LoadBalancerStatus) string {
-			return b.Connections.warnIfNearLimit("connections", s.topUsers(anyConnection))
+			return b.Connections.warnIfNearLimit("connections", s.topUsers())
 		},
 		explain: explainConnectionLimit[LoadBalancerStatus],
 	},
@@ -124,40 +122,10 @@ var serverRules = []rule[server]{
 	},
 }
 
-// spreadRules check how the load balancer distributed the test connections that MeasureSpread opened.
-var spreadRules = []rule[NodeSpread]{
-	{
-		// The node received no test connection, although a node that already had more sessions received one.
-		kind: "connections-unbalanced",
-		check: func(s *Status, n NodeSpread) string {
-			var preferred []string
-			for _, other := range s.Spread.Nodes {
-				// HAProxy chooses the node with the fewest sessions, and may choose any of several equal nodes. The
-				// other node was therefore wrongly preferred only if it had more sessions than n just before it
-				// received its last test connection.
-				if other.Received > 0 && other.Before+other.Received-1 > n.Before {
-					preferred = append(preferred, fmt.Sprintf("%d to %s", other.Received, other.Node))
-				}
-			}
-			return reportIf(n.Received == 0 && len(preferred) > 0,
-				"the load balancer sent it none of %d test connections, but sent %s",
-				s.Spread.Opened, strings.Join(preferred, ", "))
-		},
-		explain: func(e *Examination, _ NodeSpread) (string, []string) {
-			explanation := "The load balancer considers the node healthy, but sends it no connections. The other " +
-				"nodes are carrying its share of the load."
-			return explanation, restartBalancerCommands(e.Status.LoadBalancer.Container)
-		},
-	},
-}
-
-func restartBalancerCommands(container string) []string {
-	return []string{dockerLogs(container),
-		"# Restarting the load balancer closes all its client connections, so the clients have to reconnect:",
-		shellCommand("docker", "restart", container)}
-}
-
 func restartBalancerIfPersistent(container string) []string {
-	return append([]string{"# Check again in a few seconds. If the problem persists:"},
-		restartBalancerCommands(container)...)
+	return []string{
+		"# Check again in a few seconds. If the problem persists:", dockerLogs(container),
+		"# Restarting the load balancer closes all its client connections, so the clients have to reconnect:",
+		shellCommand("docker", "restart", container),
+	}
 }

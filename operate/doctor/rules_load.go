@@ -156,27 +156,6 @@ var clusterRules = []rule[struct{}]{
 		},
 	},
 	{
-		kind: "no-publisher-confirms",
-		causes: []Kind{"queue-without-leader", "frequent-leader-elections", "memory-alarm", "disk-alarm",
-			"queue-full", "queue-stopped", "process-hung", "raft-stalled"},
-		check: func(s *Status, _ struct{}) string {
-			p := s.Publishers
-			// Unconfirmed counts channels, not messages. Report the problem if at least half of the publishing
-			// channels are affected.
-			return reportIf(p.Unconfirmed > 0 && 2*p.Unconfirmed >= p.Active,
-				"%d of %d publishing channels are not receiving confirms", p.Unconfirmed, p.Active)
-		},
-		explain: func(e *Examination, _ struct{}) (string, []string) {
-			return monitoring.RunbookNoPublisherConfirms, []string{
-				"# If a node has just failed or stopped, check again in a minute:", e.doctorCommand(),
-				"# If the problem persists, look for a full queue:",
-				shellCommand("warren", "status", "--queues", "--stack", e.Stack),
-				"# Also look for overloaded nodes:",
-				shellCommand("docker", "stats", "--no-stream", e.anyNode().Container),
-			}
-		},
-	},
-	{
 		kind: "connections-near-limit", isWarning: true,
 		check: func(s *Status, _ struct{}) string {
 			u := Usage{Limit: int64((len(s.Nodes) - 1) * s.ConnectionMax)}
@@ -185,7 +164,7 @@ var clusterRules = []rule[struct{}]{
 			}
 			return reportIf(u.nearLimit(),
 				"the cluster has %d connections, but can accept only %d while one node is down%s", u.Used, u.Limit,
-				s.topUsers(anyConnection))
+				s.topUsers())
 		},
 		explain: explainConnectionLimit[struct{}],
 	},

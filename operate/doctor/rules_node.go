@@ -320,7 +320,7 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "node-type-mismatch",
+		kind: "node-type-mismatch", isWarning: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.Responds() && n.ActualType != n.Type,
 				"is a %s node but should be a %s node", n.ActualType, n.Type)
@@ -429,7 +429,7 @@ var uniformityRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "version-mismatch",
+		kind: "version-mismatch", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
 			common, differs := s.compareWithPeers(n, func(n NodeStatus) string { return n.Version })
 			return reportIf(differs, "its RabbitMQ version is %s, but other nodes have %s", n.Version, common)
@@ -437,7 +437,7 @@ var uniformityRules = []rule[NodeStatus]{
 		explain: explainVersionMismatch,
 	},
 	{
-		kind: "version-mismatch",
+		kind: "version-mismatch", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
 			common, differs := s.compareWithPeers(n, func(n NodeStatus) string { return n.ErlangVersion })
 			return reportIf(differs, "its Erlang version is %s, but other nodes have %s", n.ErlangVersion, common)
@@ -472,7 +472,7 @@ var uniformityRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		kind: "feature-flag-mismatch",
+		kind: "feature-flag-mismatch", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
 			missing := difference(s.commonFlags(), n.FeatureFlags)
 			// joinNodeNames is used here and in the next rule only to join the flags with commas.
@@ -482,7 +482,7 @@ var uniformityRules = []rule[NodeStatus]{
 		explain: explainFeatureFlags,
 	},
 	{
-		kind: "feature-flag-mismatch",
+		kind: "feature-flag-mismatch", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
 			extra := difference(n.FeatureFlags, s.commonFlags())
 			return reportIf(len(extra) > 0, "has the feature flags %s enabled, which other nodes do not",

@@ -2,9 +2,7 @@ package doctor
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -44,30 +42,15 @@ func (s *Status) serviceProblems() (problems []Problem) {
 		problems = applyOnNode(problems, s, inspectionRules, n, []inspection{inside})
 		for _, q := range inside.Queues {
 			problems = applyRules(problems, s, loadRules, q, problemOfQueue(q.QueueID))
-			problems = applyRules(problems, s, ownerRules, onNode[queueLoad]{n, q}, problemOfQueue(q.QueueID))
 		}
 		for _, c := range inside.Starved {
-			problems = applyRules(problems, s, deliveryRules, onNode[stuckConsumer]{n, c},
+			problems = applyRules(problems, s, deliveryRules, onNode[idleConsumer]{n, c},
 				problemOfQueue(c.QueueID))
-		}
-		for _, c := range inside.Consumers {
-			problems = applyRules(problems, s, consumerRules, onNode[stuckConsumer]{n, c},
-				problemOfQueue(c.QueueID))
-		}
-	}
-	for _, l := range s.service.limits {
-		subject := "virtual host " + l.VHost
-		if l.User != "" {
-			subject = "user " + l.User
-		}
-		for _, key := range slices.Sorted(maps.Keys(l.Value)) {
-			problems = applyRules(problems, s, limitRules, limit{l, key}, Problem{Subject: subject})
 		}
 	}
 	for _, f := range s.service.failures {
 		problems = applyRules(problems, s, clientRules, f, Problem{Subject: f.endpoint})
 	}
-	problems = applyRules(problems, s, trafficRules, struct{}{}, Problem{})
 	for _, e := range s.service.loggedErrors {
 		problems = applyRules(problems, s, logRules, e, Problem{})
 	}
@@ -78,21 +61,41 @@ func (s *Status) serviceProblems() (problems []Problem) {
 }
 
 // clientRules report every test connection that failed, whether or not another rule explains why.
-var clientRules = []rule[clientFailure]{{
-	kind: "client-check-failed",
-	causes: []Kind{
-		"vhost-stopped", "limit-reached", "vm-frozen", RaftSystemStopped, "management-login-failed", "process-hung",
-		"certificate-invalid", "system-replica-stopped", "network-partition", "node-limit-reached",
+var clientRules = []rule[clientFailure]{
+	{
+		// This is a warning, because the limit does what it was set for.
+		kind: "limit-reached", isWarning: true, skipsRemainingRules: true,
+		check: func(s *Status, f clientFailure) string {
+			return reportIf(f.mentions("limit") && !f.mentions("node connection limit", "on node", "in cluster"),
+				"%s%s", f, s.topUsers())
+		},
+		explain: func(e *Examination, f clientFailure) (string, []string) {
+			return "RabbitMQ refuses clients that would exceed a limit of their user or virtual host.", []string{
+				"# Unless that is intended, look for an application with a leak, or raise the limit:",
+				dockerExec(e.anyNode(), "rabbitmqctl", "list_vhost_limits", "--vhost", f.vhost),
+				dockerExec(e.anyNode(), "rabbitmqctl", "list_user_limits", "--user", f.user),
+			}
+		},
 	},
-	isExplainedBy: explainsFailure,
-	check: func(s *Status, f clientFailure) string {
-		return fmt.Sprintf("user %q in virtual host %q %s", f.user, f.vhost, f.reason) +
-			reportIf(strings.Contains(f.reason, "limit"), "%s", s.topUsers(anyConnection))
+	{
+		kind: "client-check-failed",
+		causes: []Kind{
+			"vhost-stopped", "vm-frozen", RaftSystemStopped, "management-login-failed", "process-hung",
+			"certificate-invalid", "system-replica-stopped", "network-partition", "node-limit-reached",
+		},
+		isExplainedBy: explainsFailure,
+		check: func(s *Status, f clientFailure) string {
+			return f.String() + reportIf(f.mentions("limit"), "%s", s.topUsers())
+		},
+		explain: func(e *Examination, f clientFailure) (string, []string) {
+			return "The doctor connected as an application does, and was not served.", e.clientFix(f)
+		},
 	},
-	explain: func(e *Examination, f clientFailure) (string, []string) {
-		return "The doctor connected as an application does, and was not served.", e.clientFix(f)
-	},
-}}
+}
+
+func (f clientFailure) String() string {
+	return fmt.Sprintf("user %q in virtual host %q %s", f.user, f.vhost, f.reason)
+}
 
 // mentions reports whether the reason for the failure contains any of the texts.
 func (f clientFailure) mentions(texts ...string) bool {
@@ -105,9 +108,6 @@ func explainsFailure(s *Status, f clientFailure, cause Problem) bool {
 	isDirect := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Name == f.endpoint })
 	sameNode := !isDirect || cause.Subject == f.endpoint
 	switch cause.Kind {
-	case "limit-reached":
-		return f.mentions("limit") && !f.mentions("node connection limit", "on node", "in cluster") &&
-			(cause.Subject == "user "+f.user || cause.Subject == "virtual host "+f.vhost)
 	case "vhost-stopped":
 		return sameNode && f.mentions("' is down")
 	case "management-login-failed":
@@ -153,11 +153,6 @@ func (e *Examination) clientFix(f clientFailure) []string {
 		return append(fix,
 			"# To keep a higher limit, set warren:connectionMax or warren:rabbitmqConf, and deploy.")
 	}
-	if l, closed := e.Status.service.closingLimit(f.user, f.vhost); closed && f.mentions("limit") {
-		return []string{
-			"# A limit of 0 keeps this user out. Unless that is intended, raise it:", e.raiseCommand(l),
-		}
-	}
 	logs := shellCommand("warren", "logs", "--since", "5m", "--stack", e.Stack)
 	switch {
 	case f.mentions("' is down") && i >= 0:
@@ -167,8 +162,8 @@ func (e *Examination) clientFix(f clientFailure) []string {
 	case f.mentions("refused for user", "password", "ACCESS_REFUSED", "not found"):
 		return []string{
 			logs, dockerExec(e.anyNode(), "rabbitmqctl", "list_user_permissions", "--", f.user),
-			"# If a user, password, permission or virtual host was changed by hand, deploy to restore it:",
-			e.upCommand(),
+			"# If a user, password, permission or virtual host was changed by hand, this restores it:",
+			shellCommand("warren", "declare", "--restore-users", "--stack", e.Stack),
 		}
 	case strings.HasPrefix(f.reason, "cannot connect"):
 		return []string{"# Check the network and any firewall between this machine and that address:", logs}
@@ -182,6 +177,14 @@ func (e *Examination) clientFix(f clientFailure) []string {
 func (p hungProcess) waitsForAnother() bool {
 	waits := []string{"gen:do_call", "supervisor:shutdown", "supervisor:wait_dynamic_children"}
 	return len(p.Stack) > 0 && slices.Contains(waits, p.Stack[0])
+}
+
+// writesToClient reports whether the process is waiting for a socket to accept more data, in any protocol.
+func (p hungProcess) writesToClient() bool {
+	isSocket := func(function string) bool {
+		return strings.HasPrefix(function, "prim_inet:send") || strings.HasPrefix(function, "tls_sender:")
+	}
+	return p.Module == "rabbit_writer" || p.Module == "rabbit_amqp_writer" || slices.ContainsFunc(p.Stack, isSocket)
 }
 
 func (p hungProcess) isClassicQueue() bool { return p.Queue.Name != "" && p.Module != "ra_server_proc" }
@@ -200,8 +203,7 @@ var processRules = []rule[onNode[hungProcess]]{
 	{
 		kind: "client-not-reading", isWarning: true, skipsRemainingRules: true,
 		check: func(_ *Status, p onNode[hungProcess]) string {
-			writes := p.item.Module == "rabbit_writer" || p.item.Module == "rabbit_amqp_writer"
-			return reportIf(writes && !p.item.Suspended, "cannot send to a client: %s", p.item)
+			return reportIf(p.item.writesToClient() && !p.item.Suspended, "cannot send to a client: %s", p.item)
 		},
 		explain: func(_ *Examination, p onNode[hungProcess]) (string, []string) {
 			explanation := "A consumer does not read its messages as fast as they arrive. If it uses automatic " +
@@ -220,7 +222,8 @@ var processRules = []rule[onNode[hungProcess]]{
 		explain: explainHungProcess,
 	},
 	{
-		kind:   "process-blocked-by-another",
+		// This is a warning, because the other process either has a finding of its own, or is waiting for a client.
+		kind: "process-blocked-by-another", isWarning: true,
 		causes: append([]Kind{"process-hung", "raft-stalled", "queue-without-leader"}, nodeUnavailableKinds...),
 		check: func(_ *Status, p onNode[hungProcess]) string {
 			return reportIf(p.item.waitsForAnother(), "%s", p.item)
@@ -297,16 +300,35 @@ var inspectionRules = []rule[onNode[inspection]]{
 		},
 	},
 	{
-		kind: "binding-ignored",
+		kind:   "publishers-blocked",
+		causes: []Kind{"memory-alarm", "disk-alarm"},
 		check: func(_ *Status, i onNode[inspection]) string {
-			return reportIf(len(i.item.Routes) > 0, "does not route messages %s", strings.Join(i.item.Routes, ", "))
+			blocked := map[string]int64{}
+			for _, c := range i.item.Clients {
+				blocked[c.User] = c.Blocked
+			}
+			users := largest("users with the most blocked connections", blocked, formatInt)
+			return reportIf(users != "", "has blocked connections that publish%s", users)
 		},
-		explain: func(e *Examination, i onNode[inspection]) (string, []string) {
-			explanation := "A binding exists, but is missing from this node's routing table. Messages that are " +
-				"published on this node are confirmed, but do not reach the binding's destination."
-			return explanation, append([]string{
-				"# If you can pause the publishers, delete the binding in the management UI, and add it again.",
-			}, e.restartAsLastResort(i.node)...)
+		explain: func(_ *Examination, i onNode[inspection]) (string, []string) {
+			explanation := "A memory or disk alarm blocks publishers, and the consumers that share their connections."
+			return explanation, []string{
+				dockerExec(i.node, "rabbitmq-diagnostics", "alarms"),
+				"# If there is no alarm, the connections have missed its end. This unblocks them, and loses nothing:",
+				evalCommand(i.node, unblockConnections),
+				"# If the problem persists, have the applications reconnect.",
+			}
+		},
+	},
+	{
+		kind: "redelivery-loop", isWarning: true,
+		check: func(_ *Status, i onNode[inspection]) string {
+			return reportIf(len(i.item.Looping) > 0,
+				"its consumers of %s receive messages again, and acknowledge none", plan.QueueList(i.item.Looping))
+		},
+		explain: func(*Examination, onNode[inspection]) (string, []string) {
+			return "A consumer keeps requeuing messages that it cannot process, while other messages wait.",
+				[]string{"# Stop the consumer. See docs/troubleshooting.md#a-queue-is-growing-or-keeps-redelivering"}
 		},
 	},
 	{
@@ -324,7 +346,8 @@ var inspectionRules = []rule[onNode[inspection]]{
 }
 
 var loadRules = []rule[queueLoad]{{
-	kind: "queue-full",
+	// This is a warning, because the limit does what it was set for.
+	kind: "queue-full", isWarning: true,
 	check: func(_ *Status, q queueLoad) string {
 		const full = "is full and rejects new messages: it has %v, and its limit is %v%s"
 		note := reportIf(q.DeadLettered > 0, "; %d are waiting for a dead-letter queue that is missing or full",
@@ -332,13 +355,10 @@ var loadRules = []rule[queueLoad]{{
 		length := q.Ready + q.DeadLettered
 		withAnotherMessage := q.ReadyBytes + q.ReadyBytes/max(1, q.Ready)
 		return cmp.Or(
-			reportIf(q.Rejects && q.MaxLength >= 0 && length >= q.MaxLength, full,
+			reportIf(q.MaxLength >= 0 && length >= q.MaxLength, full,
 				english.Plural(length, "message"), q.MaxLength, note),
-			reportIf(q.Rejects && q.MaxBytes >= 0 && withAnotherMessage > q.MaxBytes, full,
-				english.Bytes(int64(q.ReadyBytes)), english.Bytes(int64(q.MaxBytes)), note),
-			reportIf(q.Blocking,
-				"was full, and rejects messages until it is down to 80%% of its limit: it has %s%s",
-				english.Plural(length, "message"), note))
+			reportIf(q.MaxBytes >= 0 && withAnotherMessage > q.MaxBytes, full,
+				english.Bytes(int64(q.ReadyBytes)), english.Bytes(int64(q.MaxBytes)), note))
 	},
 	explain: func(e *Examination, q queueLoad) (string, []string) {
 		explanation := "Publishers get a negative confirm for every message that is routed to this queue. " +
@@ -350,30 +370,10 @@ var loadRules = []rule[queueLoad]{{
 				"# The dead-letter exchange needs a binding to a queue with room. RabbitMQ retries within minutes.")
 		}
 		return explanation, append(fix,
-			"# Start or add consumers. To make room at once, raise the limit in the policy that sets it:",
+			"# Unless this is intended, start or add consumers. Or raise the limit in the policy that sets it:",
 			dockerExec(e.anyNode(), "rabbitmqctl", "list_policies", "--vhost", q.VHost),
 			dockerExec(e.anyNode(), "rabbitmqctl", "list_operator_policies", "--vhost", q.VHost),
 			"# A limit in the queue's arguments cannot be raised. In that case, see `warren move-queue --help`.")
-	},
-}}
-
-var consumerRules = []rule[onNode[stuckConsumer]]{{
-	// This is a warning, because RabbitMQ cannot tell a hung consumer from a consumer with a long job.
-	kind: "consumer-stuck", isWarning: true,
-	check: func(s *Status, c onNode[stuckConsumer]) string {
-		i := slices.IndexFunc(s.Queues, func(q plan.Queue) bool { return q.QueueID == c.item.QueueID })
-		othersWait := c.item.Held > 1 || i >= 0 && s.Queues[i].Messages.Or(0) > s.Queues[i].Unacknowledged.Or(0)
-		return reportIf(othersWait, "a consumer of user %q on %s has held %s for up to %s, and acknowledged "+
-			"none during this check (channel %s)", c.item.User, c.node.Name, english.Plural(c.item.Held, "message"),
-			time.Duration(c.item.Seconds)*time.Second, c.item.Channel)
-	},
-	explain: func(_ *Examination, c onNode[stuckConsumer]) (string, []string) {
-		explanation := "No other consumer can receive these messages. Unless its jobs take this long, the " +
-			"application hangs or does not acknowledge. Requeuing a message counts toward its delivery limit."
-		return explanation, []string{
-			"# Start another consumer, and restart the application. If you cannot reach it, continue here.",
-			closeConnectionWarning, closeConnectionCommand(c.node, c.item.Connection),
-		}
 	},
 }}
 
@@ -384,17 +384,17 @@ func closeConnectionCommand(n NodeStatus, pid string) string {
 		fmt.Sprintf(`rabbit_networking:close_connection(list_to_pid(%q), "closed by an operator").`, pid))
 }
 
-var deliveryRules = []rule[onNode[stuckConsumer]]{{
+var deliveryRules = []rule[onNode[idleConsumer]]{{
 	kind:   "queue-not-delivering",
 	causes: []Kind{"queue-without-leader", "queue-stopped", "replica-offline"},
-	isExplainedBy: func(_ *Status, c onNode[stuckConsumer], cause Problem) bool {
+	isExplainedBy: func(_ *Status, c onNode[idleConsumer], cause Problem) bool {
 		return cause.Queue == c.item.QueueID
 	},
-	check: func(_ *Status, c onNode[stuckConsumer]) string {
+	check: func(_ *Status, c onNode[idleConsumer]) string {
 		return fmt.Sprintf("has ready messages, but delivers none to an idle consumer of user %q (channel %s)",
 			c.item.User, c.item.Channel)
 	},
-	explain: func(_ *Examination, c onNode[stuckConsumer]) (string, []string) {
+	explain: func(_ *Examination, c onNode[idleConsumer]) (string, []string) {
 		explanation := "The queue serves none of its consumers. This happens, for example, when all of them " +
 			"have exceeded the consumer timeout, and have not subscribed again."
 		return explanation, []string{
@@ -421,135 +421,10 @@ var publisherRules = []rule[onNode[stuckPublisher]]{{
 	},
 }}
 
-// ownerRules only cover owners without heartbeats. RabbitMQ disconnects any other owner that has died, and
-// applications use exclusive queues as locks on purpose.
-var ownerRules = []rule[onNode[queueLoad]]{{
-	kind: "queue-locked", isWarning: true,
-	check: func(s *Status, q onNode[queueLoad]) string {
-		isRefusal := func(e loggedError) bool {
-			return strings.Contains(e.reason,
-				fmt.Sprintf("locked queue '%s' in vhost '%s'", q.item.Name, q.item.VHost))
-		}
-		owner := q.item.SilentOwner
-		return reportIf(owner.Connection != "" && slices.ContainsFunc(s.service.loggedErrors, isRefusal),
-			"refuses clients, because it is exclusive to the connection %s of user %q, which has no heartbeats",
-			owner.Name, owner.User)
-	},
-	explain: func(_ *Examination, q onNode[queueLoad]) (string, []string) {
-		explanation := "Without heartbeats, a connection can outlive its client, and keep the client's " +
-			"successor from declaring the queue. Enable heartbeats in the application."
-		return explanation, []string{
-			"# Continue only if that client is gone, and if nobody needs the messages in its queue.",
-			closeConnectionWarning, closeConnectionCommand(q.node, q.item.SilentOwner.Connection),
-		}
-	},
-}}
-
-var limitRules = []rule[limit]{{
-	kind: "limit-reached",
-	check: func(s *Status, l limit) string {
-		used, byWhom := s.usageOf(l)
-		// A limit of 0 is not used up. It closes a user or virtual host on purpose.
-		return reportIf(l.Value[l.key] > 0 && used >= l.Value[l.key],
-			"has reached its limit %s, with %d of %d%s",
-			l.key, used, l.Value[l.key], byWhom)
-	},
-	explain: func(e *Examination, l limit) (string, []string) {
-		return "RabbitMQ refuses whatever would exceed the limit. Often, an application has a leak.", []string{
-			"# This raises the limit at once. Then fix the application, or update your definitions files:",
-			e.raiseCommand(l),
-		}
-	},
-}}
-
-// raiseCommand returns a command line that raises a limit, and any other limits that are used up with it.
-func (e *Examination) raiseCommand(l limit) string {
-	// The command replaces all limits, so it has to repeat the others.
-	values := maps.Clone(l.Value)
-	for key, value := range values {
-		if used, _ := e.Status.usageOf(limit{l.limits, key}); key == l.key || value > 0 && used >= value {
-			values[key] = raised(used)
-		}
-	}
-	definition, _ := json.Marshal(values) // A map of numbers can always be encoded.
-	if l.User != "" {
-		return dockerExec(e.anyNode(), "rabbitmqctl", "set_user_limits", "--", l.User, string(definition))
-	}
-	return dockerExec(e.anyNode(), "rabbitmqctl", "set_vhost_limits", "--vhost", l.VHost, string(definition))
-}
-
 // unblockConnections tells a node's blocked connections that the alarms have ended, if that is true.
 const unblockConnections = "[rabbit_reader:conserve_resources(P, R, {true, false, node()}) || " +
 	"rabbit_alarm:get_alarms() =:= [], P <- rabbit_networking:local_connections(), " +
 	"{_, M} <- ets:lookup(connection_metrics, P), {state, blocked} <- M, R <- [memory, disk]]."
-
-// usersOfChannels returns a clause that names the users of the channels that match, or "" if none does.
-func (s *Status) usersOfChannels(matches func(channelRates) bool) string {
-	channels := map[string]int64{}
-	for _, c := range s.service.channels {
-		if matches(c) {
-			channels[c.User+" in "+c.VHost]++
-		}
-	}
-	return largest("users with such channels", channels, formatInt)
-}
-
-// trafficRules detect applications that are connected, but achieve nothing.
-var trafficRules = []rule[struct{}]{
-	{
-		kind:   "publishers-blocked",
-		causes: []Kind{"memory-alarm", "disk-alarm"},
-		check: func(s *Status, _ struct{}) string {
-			users := s.topUsers(func(c clientConnection) bool { return c.State == "blocked" })
-			return reportIf(users != "", "RabbitMQ has blocked connections that publish%s", users)
-		},
-		explain: func(e *Examination, _ struct{}) (string, []string) {
-			fix := []string{
-				dockerExec(e.anyNode(), "rabbitmq-diagnostics", "alarms"),
-				"# If there is no alarm, the connections have missed its end. This unblocks them, and loses nothing:",
-			}
-			for _, n := range e.Status.Nodes {
-				isBlocked := func(c clientConnection) bool { return c.Node == n.NodeName && c.State == "blocked" }
-				if slices.ContainsFunc(e.Status.service.connections, isBlocked) {
-					fix = append(fix, evalCommand(n, unblockConnections))
-				}
-			}
-			return "A memory or disk alarm blocks publishers, and the consumers that share their connections.",
-				append(fix, "# If the problem persists, have the applications reconnect.")
-		},
-	},
-	{
-		kind: "messages-unroutable", isWarning: true,
-		check: func(s *Status, _ struct{}) string {
-			users := s.usersOfChannels(func(c channelRates) bool {
-				published := c.Stats.Published.Rate
-				return published >= 0.5 && c.Stats.Dropped.Rate+c.Stats.Returned.Rate >= 0.95*published
-			})
-			return reportIf(users != "", "some channels publish only messages that reach no queue%s", users)
-		},
-		explain: func(e *Examination, _ struct{}) (string, []string) {
-			explanation := "RabbitMQ confirms and discards a message that matches no binding. Unless these are " +
-				"events without subscribers, a queue or binding is missing, or the routing key is wrong."
-			return explanation, e.redeclareCommands()
-		},
-	},
-	{
-		kind: "redelivery-loop", isWarning: true,
-		check: func(s *Status, _ struct{}) string {
-			users := s.usersOfChannels(channelRates.onlyRedelivers)
-			rates := map[string]int64{}
-			for _, q := range s.service.queueRates {
-				rates[QueueName(q.QueueID)] = int64(q.Stats.Redelivered.Rate)
-			}
-			return reportIf(users != "", "some channels receive messages again, and acknowledge none%s%s", users,
-				largest("queues with the most redeliveries per second", rates, formatInt))
-		},
-		explain: func(*Examination, struct{}) (string, []string) {
-			return "A consumer keeps requeuing messages that it cannot process, while other messages wait.",
-				[]string{"# Stop the consumer. See docs/troubleshooting.md#a-queue-is-growing-or-keeps-redelivering"}
-		},
-	},
-}
 
 func (e *Examination) redeclareCommands() []string {
 	return []string{
@@ -568,16 +443,15 @@ var logRules = []rule[loggedError]{{
 	},
 	check: func(s *Status, e loggedError) string {
 		ago := s.Time.Sub(e.last)
-		isLock := strings.Contains(e.reason, "resource_locked") // See ownerRules.
-		return reportIf(e.count >= 3 && ago < errorWindow/3 && !isLock,
-			"clients got this error %d times in the last minute, most recently %s ago: %.400s", e.count,
-			ago.Round(time.Second), e.reason)
+		return reportIf(e.count >= 3 && ago < errorWindow/3,
+			"clients got the error %q %d times in the last minute, most recently %s ago", e.reason, e.count,
+			ago.Round(time.Second))
 	},
 	explain: func(e *Examination, _ loggedError) (string, []string) {
 		explanation := "RabbitMQ keeps refusing what an application asks for. Either the application or the " +
 			"cluster's users, permissions, queues or settings have changed."
 		return explanation, append([]string{
-			"# The log shows the users and connections:",
+			"# The log shows the details, users and connections:",
 			shellCommand("warren", "logs", "--since", "5m", "--stack", e.Stack),
 		}, e.redeclareCommands()...)
 	},

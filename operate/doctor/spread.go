@@ -2,13 +2,12 @@ package doctor
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"warren/internal/wait"
+	"warren/internal/rabbitmq"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -26,15 +25,14 @@ type NodeSpread struct {
 	Node string `json:"node"`
 	// Before is the number of sessions that the node had before the test, according to the load balancer.
 	Before int `json:"before"`
-	// Received is the number of test connections that reached the node, according to the management API.
+	// Received is the number of test connections that reached the node.
 	Received int `json:"received"`
 }
 
 const (
 	// connectionsPerNode is how many connections are opened for each node.
 	connectionsPerNode = 2
-	// spreadTimeout limits the time to open the connections and find them. The management API only lists a
-	// connection several seconds after it was opened.
+	// spreadTimeout limits the time to open the connections and find their nodes.
 	spreadTimeout = 20 * time.Second
 )
 
@@ -56,35 +54,20 @@ func measureSpread(ctx context.Context, c *cluster.Cluster) (*Spread, error) {
 		return nil, err
 	}
 
-	name := "warren-spread-" + rand.Text()
+	receivedByNode := map[string]int{}
 	opened := connectionsPerNode * len(c.Nodes())
 	for range opened {
-		connection, err := dialFirstBalancer(ctx, c, name)
+		connection, err := dialFirstBalancer(ctx, c)
 		if err != nil {
 			return nil, err
 		}
 		// All connections must stay open until they have been counted.
 		defer func() { _ = connection.CloseDeadline(time.Now().Add(cluster.RequestTimeout)) }()
-	}
-
-	var receivedByNode map[string]int
-	err = wait.Until(ctx, observeInterval, "every connection to be listed",
-		func(ctx context.Context) (err error) {
-			receivedByNode, err = countConnections(ctx, c, c.Nodes(), name)
-			if err != nil {
-				return err
-			}
-			listed := 0
-			for _, n := range receivedByNode {
-				listed += n
-			}
-			if listed != opened {
-				return fmt.Errorf("the management API shows %d of %d connections", listed, opened)
-			}
-			return nil
-		})
-	if err != nil {
-		return nil, err
+		node, err := nodeOf(ctx, c, connection)
+		if err != nil {
+			return nil, err
+		}
+		receivedByNode[node]++
 	}
 
 	spread := &Spread{Opened: opened}
@@ -110,36 +93,33 @@ func amqpSessions(servers []cluster.Server, name string) (open int, up bool) {
 	return open, up
 }
 
-// countConnections counts the connections with the given client-provided name, keyed by Erlang node name.
-// An empty name counts all connections. It asks the nodes for the list of connections, and uses the first
-// response.
-func countConnections(
-	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, name string,
-) (map[string]int, error) {
-	type connection struct {
-		Node string `json:"node"`
-		Name any    `json:"user_provided_name"` // A client can send a value of any type.
+// nodeOf returns the Erlang name of the node that a connection has reached. An exclusive queue always lives on
+// its connection's node, and is deleted with the connection. Listing the cluster's connections would cost more
+// with every client.
+func nodeOf(ctx context.Context, c *cluster.Cluster, connection *amqp.Connection) (string, error) {
+	// Closing the connection is the only way to interrupt amqp091-go.
+	defer context.AfterFunc(ctx, func() { _ = connection.CloseDeadline(time.Now()) })()
+	channel, err := connection.Channel()
+	if err != nil {
+		return "", fmt.Errorf("opening a channel: %w", err)
 	}
-	connections, err := cluster.FirstAnswer(ctx, nodes,
-		func(node topology.NodeOutput) (connections []connection, err error) {
-			err = c.Get(ctx, node, "connections?columns=node,user_provided_name", &connections)
-			return connections, err
-		})
-	count := map[string]int{}
-	for _, connection := range connections {
-		if name == "" || connection.Name == name {
-			count[connection.Node]++
-		}
+	name, err := declareOwnQueue(channel)
+	if err != nil {
+		return "", fmt.Errorf("declaring a queue: %w", err)
 	}
-	return count, err
+	queue, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (rabbitmq.Queue, error) {
+		return c.RabbitMQ().Queue(ctx, node.NodeName,
+			rabbitmq.QueueName{VHost: connection.Config.Vhost, Name: name})
+	})
+	return queue.Node, err
 }
 
-// dialFirstBalancer opens a named AMQP connection through the first load balancer, which is the one whose
+// dialFirstBalancer opens an AMQP connection through the first load balancer, which is the one whose
 // sessions are counted. It avoids AMQPURL, which can be a virtual address that currently points to another
 // load balancer.
-func dialFirstBalancer(ctx context.Context, c *cluster.Cluster, name string) (*amqp.Connection, error) {
+func dialFirstBalancer(ctx context.Context, c *cluster.Cluster) (*amqp.Connection, error) {
 	properties := amqp.NewConnectionProperties()
-	properties.SetClientConnectionName(name)
+	properties.SetClientConnectionName(clientName)
 	connection, err := c.DialAMQP(ctx, c.Outputs().BalancedAMQPURLs[0], properties)
 	if err != nil {
 		return nil, fmt.Errorf("opening an AMQP connection: %w", err)

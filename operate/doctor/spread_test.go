@@ -11,7 +11,7 @@ import (
 	"warren/topology"
 )
 
-// `warren doctor` opens probe connections, and counts the sessions of the first load balancer. The probes
+// MeasureSpread opens probe connections, and counts the sessions of the first load balancer. The probes
 // must therefore go to that load balancer. They must not use AMQPURL, because that can be a virtual address
 // that points to another load balancer.
 func TestConnectionsAreOpenedWhereSessionsAreCounted(t *testing.T) {
@@ -31,7 +31,7 @@ func TestConnectionsAreOpenedWhereSessionsAreCounted(t *testing.T) {
 	})
 	require.NoError(t, err)
 	defer c.Close()
-	_, err = dialFirstBalancer(t.Context(), c, "test")
+	_, err = dialFirstBalancer(t.Context(), c)
 	require.Error(t, err, "the listener does not speak AMQP")
 	require.NoError(t, balancer.Close())
 	// Accept succeeded, so the connection went to the first load balancer.

@@ -21,8 +21,6 @@ type Status struct {
 	// listed, QueuesError contains the reason.
 	Queues      Queues `json:"queues"`
 	QueuesError string `json:"queuesError,omitempty"`
-	// Publishers counts the publishing channels of the whole cluster.
-	Publishers Publishers `json:"publishers"`
 	// ConnectionMax is the connection limit of each node, or 0 if it is unknown.
 	ConnectionMax int `json:"connectionMax"`
 
@@ -47,9 +45,7 @@ type Status struct {
 
 	// state is the cluster as package observe reports it, in the form that the planner takes as its input.
 	state plan.State
-	// unobserved describes the details that could not be read, with the reasons. [Check] reports them.
-	unobserved []string
-	// service is empty unless the status comes from [Check].
+	// service is empty unless the status comes from [Check] or [Examine].
 	service service
 }
 
@@ -122,7 +118,7 @@ type NodeStatus struct {
 	// Descriptors counts open files and sockets. Processes counts Erlang processes.
 	Descriptors Usage `json:"fileDescriptors"`
 	Processes   Usage `json:"erlangProcesses"`
-	// Connections counts AMQP clients. Leaders counts the queues that this node leads, and Replicas counts the
+	// Connections counts the clients. Leaders counts the queues that this node leads, and Replicas counts the
 	// queues that have a replica on it.
 	Connections int `json:"connections"`
 	Leaders     int `json:"leaders"`

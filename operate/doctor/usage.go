@@ -54,98 +54,28 @@ func (s *Status) topDisk(n NodeStatus) string {
 	return largest("largest queues and streams", amounts, english.Bytes)
 }
 
-// topUsersOn is like topUsers for the connections of one node.
+// topUsersOn names the users with the most connections and channels on one node.
 func (s *Status) topUsersOn(n NodeStatus) string {
-	return s.topUsers(func(c clientConnection) bool { return c.Node == n.NodeName })
+	return topUsers(s.service.inspections[n.Name].Clients)
 }
 
-func anyConnection(clientConnection) bool { return true }
+// topUsers is like topUsersOn for the whole cluster.
+func (s *Status) topUsers() string {
+	var clients []userClients
+	for _, inspected := range s.service.inspections {
+		clients = append(clients, inspected.Clients...)
+	}
+	return topUsers(clients)
+}
 
-// topUsers names the users with the most connections and channels, among the connections that match.
-func (s *Status) topUsers(matches func(clientConnection) bool) string {
+func topUsers(clients []userClients) string {
 	connections, channels := map[string]int64{}, map[string]int64{}
-	for _, c := range s.service.connections {
-		if matches(c) {
-			connections[c.User]++
-			channels[c.User] += c.Channels
-		}
+	for _, c := range clients {
+		connections[c.User] += c.Connections
+		channels[c.User] += c.Channels
 	}
 	return largest("users with the most connections", connections, formatInt) +
 		largest("with the most channels", channels, formatInt)
-}
-
-// limit is one limit of a user or a virtual host.
-type limit struct {
-	limits
-	key string
-}
-
-// appliesTo reports whether a connection counts toward the limit.
-func (l limit) appliesTo(c clientConnection) bool {
-	return l.User != "" && c.User == l.User || l.VHost != "" && c.VHost == l.VHost
-}
-
-// lowestLimit returns the lowest limit on the connections or channels of a user in a virtual host.
-func (s *service) lowestLimit(user, vhost string) (lowest limit, found bool) {
-	for _, all := range s.limits {
-		for _, key := range []string{"max-connections", "max-channels"} {
-			l := limit{all, key}
-			value, set := l.Value[key]
-			applies := set && value >= 0 && l.appliesTo(clientConnection{User: user, VHost: vhost})
-			if applies && (!found || value < lowest.Value[lowest.key]) {
-				lowest, found = l, true
-			}
-		}
-	}
-	return lowest, found
-}
-
-// closingLimit returns the limit of 0 that keeps a user out of a virtual host, if there is one.
-func (s *service) closingLimit(user, vhost string) (limit, bool) {
-	l, found := s.lowestLimit(user, vhost)
-	return l, found && l.Value[l.key] == 0
-}
-
-// usageOf returns how much of a limit is in use, and a clause that says by whom.
-func (s *Status) usageOf(l limit) (used int64, byWhom string) {
-	if l.key == "max-queues" {
-		prefixes := map[string]int64{}
-		for name := range s.queueNamesIn(l.VHost) {
-			if end := strings.IndexAny(name, "-_0123456789"); end > 0 {
-				name = name[:end] + "*"
-			}
-			prefixes[name]++
-			used++
-		}
-		return used, largest("most common names", prefixes, formatInt)
-	}
-	for _, c := range s.service.connections {
-		switch {
-		case l.appliesTo(c) && l.key == "max-channels":
-			used += c.Channels
-		case l.appliesTo(c):
-			used++
-		}
-	}
-	return used, s.topUsers(l.appliesTo)
-}
-
-// queueNamesIn returns the set of the queues in a virtual host. Only the inspections list exclusive queues.
-func (s *Status) queueNamesIn(vhost string) map[string]bool {
-	names := map[string]bool{}
-	for _, q := range s.Queues {
-		if q.VHost == vhost {
-			names[q.Name] = true
-		}
-	}
-	for _, inspected := range s.service.inspections {
-		for _, q := range inspected.Queues {
-			if q.VHost == vhost {
-				names[q.Name] = true
-			}
-		}
-	}
-	return names
 }
 
 // memoryRelief returns the steps that end a memory alarm at once, if the container has room for that.

@@ -56,8 +56,7 @@ func checkHealth(c *cluster.Cluster) func(context.Context) error {
 	return func(ctx context.Context) error {
 		_ = wait.Sleep(ctx, pause) // If ctx is done, observeStatus reports it.
 		start := time.Now()
-		// Setting withPublishers to false skips counting the publishing channels, which is expensive.
-		status, err := observeStatus(ctx, c, observe.Quick, false)
+		status, err := observeStatus(ctx, c, observe.Quick)
 		queueCount = max(queueCount, len(status.Queues))
 		if queueCount >= manyQueues {
 			pause = 2 * time.Since(start)

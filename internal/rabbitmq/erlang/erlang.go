@@ -6,6 +6,9 @@
 // script loader.erl compiles the module inside the node, unless that version is already loaded, and then
 // calls the function.
 //
+// A call runs under a budget of memory, processes and time, and fails if it exceeds that budget. Only the
+// functions that a module lists in its attribute actions are exempt. See warren_budget.erl.
+//
 // Internal functions can change in any release. [SelfTest] checks whether the modules work with the
 // RabbitMQ version in an image.
 package erlang
@@ -48,42 +51,67 @@ func (c Call) String() string { return c.module.name + ":" + c.function }
 // "eval" is its only argument.
 type Evaluator func(ctx context.Context, script string) (output string, err error)
 
-// answerPrefix starts the line on which loader.erl prints its result, as base64-encoded JSON.
+// answerPrefix starts the line on which loader.erl prints the result of a call, as base64-encoded JSON.
 const answerPrefix = "warren-answer:"
 
 // Run makes the call in a running Erlang VM, and decodes the return value into result unless result is nil.
 // If the function raises an exception, the error describes it but omits the function's arguments.
 func (c Call) Run(ctx context.Context, evaluate Evaluator, result any) error {
-	text, err := script(false, c)
+	answers, err := RunAll(ctx, evaluate, c)
 	if err != nil {
 		return fmt.Errorf("%s: %w", c, err)
+	}
+	return answers[0].Decode(result)
+}
+
+// Answer is the outcome of a call.
+type Answer struct {
+	call Call
+	// encoded is the rest of the line that starts with answerPrefix.
+	encoded string
+}
+
+// RunAll makes several calls one after another, with a single run of rabbitmqctl. It returns an answer for
+// each call. Each call has a budget of its own, and a call that fails does not affect the others.
+func RunAll(ctx context.Context, evaluate Evaluator, calls ...Call) ([]Answer, error) {
+	text, err := script(false, calls...)
+	if err != nil {
+		return nil, err
 	}
 	output, err := evaluate(ctx, text)
 	if err != nil {
-		return fmt.Errorf("%s: %w", c, err)
+		return nil, err
 	}
+	printed := strings.Split(output, answerPrefix)[1:]
+	if len(printed) != len(calls) {
+		return nil, fmt.Errorf("rabbitmqctl printed no result: %.300q", output)
+	}
+	answers := make([]Answer, len(calls))
+	for i, call := range calls {
+		line, _, _ := strings.Cut(printed[i], "\n")
+		answers[i] = Answer{call, line}
+	}
+	return answers, nil
+}
 
-	_, encoded, found := strings.Cut(output, answerPrefix)
-	if !found {
-		return fmt.Errorf("%s: rabbitmqctl printed no result: %.300q", c, output)
-	}
-	line, _, _ := strings.Cut(encoded, "\n")
+// Decode returns the call's error, or decodes its return value into result unless result is nil.
+func (a Answer) Decode(result any) error {
 	var answer struct {
 		Result json.RawMessage
 		Error  string
 	}
-	err = json.NewDecoder(base64.NewDecoder(base64.StdEncoding, strings.NewReader(line))).Decode(&answer)
+	err := json.NewDecoder(base64.NewDecoder(base64.StdEncoding, strings.NewReader(a.encoded))).Decode(&answer)
 	if err != nil {
-		return fmt.Errorf("decoding the output of %s: %w", c, err)
+		return fmt.Errorf("decoding the output of %s: %w", a.call, err)
 	}
 	if answer.Error != "" {
-		return fmt.Errorf("%s failed: %.2000s", c, answer.Error)
+		return fmt.Errorf("%s failed: %.2000s", a.call, answer.Error)
 	}
 	if result == nil {
 		return nil
 	}
 	if err := json.Unmarshal(answer.Result, result); err != nil {
-		return fmt.Errorf("decoding the result of %s: %w", c, err)
+		return fmt.Errorf("decoding the result of %s: %w", a.call, err)
 	}
 	return nil
 }
@@ -104,7 +132,7 @@ func script(atStartup bool, calls ...Call) (string, error) {
 	for _, call := range calls {
 		encodedCalls = append(encodedCalls,
 			map[string]any{"module": call.module.name, "function": call.function, "argument": call.argument})
-		for _, m := range append([]module{call.module}, call.dependencies...) {
+		for _, m := range append([]module{budgetModule(), call.module}, call.dependencies...) {
 			if slices.Contains(seen, m) {
 				continue
 			}

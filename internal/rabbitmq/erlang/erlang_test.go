@@ -36,6 +36,20 @@ func TestRunDecodesResults(t *testing.T) {
 	assert.ErrorContains(t, call.Run(t.Context(), silent, nil), "printed no result")
 }
 
+func TestAFailedCallDoesNotAffectTheOthers(t *testing.T) {
+	both := func(ctx context.Context, script string) (string, error) {
+		first, _ := fakeEvaluator(`{"error": "over budget"}`)(ctx, script)
+		second, _ := fakeEvaluator(`{"result": 7}`)(ctx, script)
+		return first + second, nil
+	}
+	answers, err := RunAll(t.Context(), both, Doctor("sizes", nil), Doctor("clients", nil))
+	require.NoError(t, err)
+	assert.EqualError(t, answers[0].Decode(nil), "warren_doctor:sizes failed: over budget")
+	var result int
+	require.NoError(t, answers[1].Decode(&result))
+	assert.Equal(t, 7, result)
+}
+
 // An argument must only appear in the script in base64, so that it cannot inject Erlang code.
 func TestAnArgumentCannotBecomeCode(t *testing.T) {
 	text, err := script(false, Node("add_replica", `"), halt(). %`))

@@ -1,18 +1,12 @@
 %% This script is the only way in which Warren's modules are loaded into a node. It compiles the requested
 %% modules with the node's own Erlang version, loads them, and calls their functions. Each function takes
-%% one argument and returns one result, both of which must be representable as JSON.
+%% one argument and returns one result, both of which must be representable as JSON. The calls are made one
+%% after another through warren_budget, which limits their cost.
 %%
 %% The variable Request is bound before the script runs; see the function script in erlang.go. The script is
 %% evaluated by `rabbitmqctl eval` on a running node, or by file:eval/1 when a node starts.
 #{<<"modules">> := Modules, <<"calls">> := Calls, <<"startup">> := AtStartup} =
     rabbit_json:decode(base64:decode(Request)),
-
-%% Describe formats an exception. It limits the depth and omits arguments, because they can contain messages
-%% or secrets.
-Describe = fun(Reason, Stack) ->
-    Where = [io_lib:format(" in ~w:~w", [M, F]) || {M, F, _, _} <- lists:sublist(Stack, 2)],
-    unicode:characters_to_binary([io_lib:format("~0tP", [Reason, 12]), Where])
-end,
 
 %% The source is compiled from an in-memory file, so that this also works on a node with a full disk.
 %% Optimization is turned off because it would double the compile time.
@@ -36,7 +30,7 @@ Load = fun(#{<<"name">> := Name, <<"checksum">> := Checksum, <<"source">> := Sou
     try IsLoaded() orelse global:trans({{warren, Module}, self()}, Once, [node()]) of
         _ -> ok
     catch
-        _:Reason:Stack -> {failed, Describe(Reason, Stack)}
+        _:Reason -> {failed, Reason}
     end
 end,
 
@@ -46,28 +40,32 @@ LoadAll = fun() ->
 end,
 
 Call = fun(#{<<"module">> := Name, <<"function">> := Function, <<"argument">> := Argument}, Loaded) ->
-    case maps:get(Name, Loaded) of
-        ok ->
-            try
-                #{result => apply(binary_to_atom(Name), binary_to_atom(Function), [Argument])}
-            catch
-                _:Reason:Stack -> #{error => Describe(Reason, Stack)}
-            end;
-        {failed, Reason} ->
-            #{error => <<"the module cannot be loaded: ", Reason/binary>>}
+    case [Reason || Each <- [<<"warren_budget">>, Name], {failed, Reason} <- [maps:get(Each, Loaded)]] of
+        [] ->
+            warren_budget:call(binary_to_atom(Name), binary_to_atom(Function), Argument);
+        [Reason | _] ->
+            {error, unicode:characters_to_binary(io_lib:format("the module cannot be loaded: ~0tP", [Reason, 12]))}
     end
+end,
+
+Print = fun(Outcome) ->
+    Answer = case Outcome of
+        {ok, JSON} -> ["{\"result\":", JSON, "}"];
+        {error, Error} -> rabbit_json:encode(#{error => Error})
+    end,
+    io:put_chars(iolist_to_binary(["warren-answer:", base64:encode(iolist_to_binary(Answer)), $\n]))
 end,
 
 case AtStartup of
     false ->
-        Answer = Call(hd(Calls), LoadAll()),
-        io:put_chars(["warren-answer:", base64:encode(iolist_to_binary(rabbit_json:encode(Answer))), $\n]);
+        Loaded = LoadAll(),
+        lists:foreach(fun(Each) -> Print(Call(Each, Loaded)) end, Calls);
     true ->
         %% The calls run in a separate process, so that a failure does not stop the node.
         spawn(fun() ->
             Loaded = LoadAll(),
             [logger:warning("Warren's module ~ts did not start: ~ts", [Name, Error], #{domain => [rabbitmq]})
-             || #{<<"module">> := Name} = Each <- Calls, #{error := Error} <- [Call(Each, Loaded)]]
+             || #{<<"module">> := Name} = Each <- Calls, {error, Error} <- [Call(Each, Loaded)]]
         end),
         ok
 end.

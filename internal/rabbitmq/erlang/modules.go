@@ -42,7 +42,12 @@ var (
 	shutdownSource string
 	//go:embed warren_process.erl
 	processSource string
+	//go:embed warren_budget.erl
+	budgetSource string
 )
+
+// budgetModule returns the module through which every call is made.
+func budgetModule() module { return module{"warren_budget", budgetSource} }
 
 // processModule returns the module with which the resident modules start their processes.
 func processModule() module { return module{"warren_process", processSource} }

@@ -10,6 +10,7 @@
 -module(node_pulse).
 
 -export([start/1, stopped_raft_systems/0, self_test/1]).
+-actions([start/1]).
 %% These are the callbacks of a prometheus_collector.
 -export([collect_mf/2, deregister_cleanup/1]).
 

@@ -8,6 +8,7 @@
 -module(node_repair).
 
 -export([start/1, repair/1, restart_stopped/1, diagnose/1, self_test/1]).
+-actions([start/1, repair/1, restart_stopped/1]).
 
 %% These modules and functions only exist in some series, so the self-test does not require them.
 -series_specific([{rabbit_channel_tracking, channel_count_on_node, 1}]).
@@ -67,6 +68,7 @@ inspect(Cache) ->
         running ->
             Resources = exhausted_resources(),
             #{state => running, limit => hd(Resources ++ reached_limits() ++ [<<>>]), starved => Resources =/= [],
+              connections => ets:info(connection_created, size),
               problems => [public(Problem) || Problem <- problems(Cache)]};
         State ->
             #{state => State}

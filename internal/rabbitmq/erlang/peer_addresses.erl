@@ -14,6 +14,7 @@
 -module(peer_addresses).
 
 -export([start/1, self_test/1]).
+-actions([start/1]).
 
 %% The time between two lookups of a name, and the timeout of a lookup, in milliseconds. Docker's own
 %% resolver responds within a few milliseconds.

@@ -20,6 +20,7 @@
 -module(prompt_election).
 
 -export([start/1, self_test/1]).
+-actions([start/1]).
 
 %% The number of groups that a node handles at a time. A single process writes the votes of all groups to
 %% disk in batches, and this number keeps it busy. With more groups, candidates time out before their votes

@@ -8,6 +8,7 @@
 -behaviour(gen_event).
 
 -export([start/1, init/1, handle_event/2, handle_call/2, self_test/1]).
+-actions([start/1]).
 
 %% The timeout for writes to the metadata store during the shutdown, in milliseconds.
 -define(STORE_TIMEOUT, 500).

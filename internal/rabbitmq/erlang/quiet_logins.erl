@@ -6,6 +6,7 @@
 -module(quiet_logins).
 
 -export([start/1, filter/2]).
+-actions([start/1]).
 
 start(User) ->
     ok = logger:add_primary_filter(?MODULE, {fun ?MODULE:filter/2, User}).

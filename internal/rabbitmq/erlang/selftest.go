@@ -27,6 +27,7 @@ func testedModules() []testedModule {
 	return []testedModule{
 		// Functions such as Node return a Call. Only the call's module is needed here, so the function name and
 		// the argument are left empty.
+		{budgetModule(), []topology.Feature{topology.FeatureDeployment}},
 		{Doctor("", nil).module, []topology.Feature{topology.FeatureInspection}},
 		{Node("", nil).module, []topology.Feature{topology.FeatureDeployment}},
 		{Lock("", nil).module, []topology.Feature{topology.FeatureDeployment}},

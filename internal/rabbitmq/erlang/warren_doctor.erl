@@ -1,58 +1,45 @@
 %% warren_doctor looks inside a node for whatever keeps its clients waiting. It only reads: it never declares,
 %% publishes or consumes, so it does not renew a queue's expiry either. It works in RabbitMQ 3.10 and later.
-%% The type inspection in operate/doctor describes the result.
+%%
+%% Each exported function is one check, which runs under its own budget (see warren_budget.erl). No check starts a
+%% process or copies the state of a queue or channel. The type inspection in operate/doctor describes the results.
 -module(warren_doctor).
 
--export([inspect/1, self_test/1]).
+-export([hung_processes/1, missing_processes/1, stalled_groups/1, deleted_replicas/1, limited_queues/1,
+         crashed_queues/1, sizes/1, clients/1, stuck_publishers/1, starved_consumers/1, redelivery_loops/1,
+         broken_links/1, self_test/1]).
 
--series_specific([{ra, key_metrics, 1}, rabbit_shovel_status, rabbit_federation_status,
-                  rabbit_db_binding, rabbit_db_topic_exchange]).
+-series_specific([{ra, key_metrics, 1}, rabbit_shovel_status, rabbit_federation_status]).
 
 %% How long a process may take to respond, and a Raft group to make progress, in milliseconds. A healthy node
 %% never waits for this.
 -define(PATIENCE, 10000).
-%% A consumer is suspicious if it has held a message for HELD_FOR, and then settles nothing for WATCH_FOR.
--define(HELD_FOR, 30000).
--define(WATCH_FOR, 5000).
 %% This is longer than the interval at which a quorum queue updates its message counts.
 -define(STARVED_FOR, 7000).
-
-%% inspect runs its checks concurrently. A check that fails or hangs is listed under errors, and does not affect
-%% the others. Measuring the queues reads their directories, so it is only done on request.
-inspect(#{<<"sizes">> := WithSizes}) ->
-    Checks = [
-        {processes, fun() -> hung_processes(?PATIENCE) end},
-        {missing, fun() -> persisting(fun missing_processes/0, 1000) end},
-        {groups, fun stalled_groups/0},
-        {queues, fun queues/0},
-        {crashed, fun() -> persisting(fun crashed_queues/0, 3000) end},
-        {deleted, fun deleted_replicas/0},
-        {consumers, fun() -> stuck_consumers(?HELD_FOR, ?WATCH_FOR) end},
-        {publishers, fun stuck_publishers/0},
-        {starved, fun() -> persisting(fun starved_consumers/0, ?STARVED_FOR) end},
-        {routes, fun() -> lists:sublist(persisting(fun broken_routes/0, 3000), 20) end},
-        {links, fun() -> persisting(fun broken_links/0, 3000) end}
-        | [{sizes, fun sizes/0} || WithSizes]
-    ],
-    Outcomes = concurrently(fun({_, Check}) -> Check() end, Checks, 2 * ?PATIENCE),
-    Errors = maps:from_list([{Key, text("~0tP", [Reason, 8])} || {{Key, _}, {error, Reason}} <- Outcomes]),
-    maps:from_list([{errors, Errors} | [{Key, Result} || {{Key, _}, {ok, Result}} <- Outcomes]]).
+%% How long something that RabbitMQ restarts by itself may be missing.
+-define(RESTART_TIME, 3000).
+%% A redelivery loop has at least one redelivery per second, for this many seconds.
+-define(LOOP_SECONDS, 2).
+%% The time between two looks at a suspect.
+-define(INTERVAL, 500).
 
 %%% Processes
 
 %% hung_processes returns the servers that do not respond, whatever their purpose. An idle server is never woken.
-hung_processes(Patience) ->
-    Suspects = [Pid || Pid <- processes(), is_suspect(Pid)],
-    Hung = [
-        Pid
-     || {Pid, Outcome} <- concurrently(fun await_response/1, Suspects, Patience), Outcome =:= {error, timeout}
-    ],
+hung_processes(_) -> hung_for(?PATIENCE).
+
+hung_for(Patience) ->
+    Ask = fun(Pid) -> gen:send_request(Pid, system, {debug, {statistics, get}}) end,
+    %% A server that sys has suspended responds to sys, but to nobody else.
+    Hangs = fun({Pid, Request}) -> is_suspended(Pid) orelse gen_server:wait_response(Request, 0) =:= timeout end,
+    Asked = [{Pid, Ask(Pid)} || Pid <- processes(), is_suspect(Pid)],
+    Hung = lasting(Hangs, Asked, Patience),
     Queues = maps:from_list([{local_process(Queue), name(Queue)} || Hung =/= [], Queue <- rabbit_amqqueue:list()]),
     [
         #{pid => text("~w", [Pid]), module => module(Pid), mailbox => Mailbox, suspended => is_suspended(Pid),
           name => text("~ts", [Name]), queue => maps:get(Pid, Queues, #{}),
           stack => [text("~w:~w", [M, F]) || {M, F, _, _} <- lists:sublist(Stack, 4)]}
-     || Pid <- Hung,
+     || {Pid, _} <- Hung,
         [{_, Name}, {_, Mailbox}, {_, Stack}] <-
             [process_info(Pid, [registered_name, message_queue_len, current_stacktrace])]
     ].
@@ -98,13 +85,6 @@ module(Pid) ->
         _ -> unknown
     end.
 
-%% A server that sys has suspended responds to sys, but to nobody else.
-await_response(Pid) ->
-    case is_suspended(Pid) of
-        true -> timer:sleep(200), await_response(Pid);
-        false -> sys:statistics(Pid, get, infinity)
-    end.
-
 %% A server that was suspended while it hibernated has to be asked. That copies its state, so it is only done for
 %% small supervisors and named servers that have requests waiting.
 is_suspended(Pid) ->
@@ -123,7 +103,7 @@ is_suspended(Pid) ->
             false
     end.
 
-missing_processes() ->
+missing_processes(_) ->
     Raft = [
         maps:get(Role, Names)
      || System <- [coordination, quorum_queues],
@@ -131,34 +111,23 @@ missing_processes() ->
         Role <- [wal, segment_writer, log_meta, server_sup]
     ],
     Core = [rabbit_alarm, rabbit_event, rabbit_guid, rabbit_node_monitor, rabbit_registry, osiris_server_sup],
-    [Name || Name <- Raft ++ Core, whereis(Name) =:= undefined].
+    lasting(fun(Name) -> whereis(Name) =:= undefined end, Raft ++ Core, ?RESTART_TIME).
 
 %%% Raft groups
 
 %% stalled_groups returns the groups whose leader is on this node and applies none of its pending entries. It also
 %% returns the metadata store and the stream coordinator if this node cannot reach their leader.
-stalled_groups() ->
+stalled_groups(_) ->
     Shared = [Name || Name <- [rabbitmq_metadata, rabbit_stream_coordinator], whereis(Name) =/= undefined],
-    Groups = [{Name, #{name => Name}} || Name <- Shared] ++
+    HasNoLeader = fun(Name) -> element(1, ra:members({Name, node()}, ?PATIENCE)) =/= ok end,
+    Leaderless = lasting(HasNoLeader, Shared, ?PATIENCE),
+    Groups = [{Name, #{name => Name}} || Name <- Shared -- Leaderless] ++
         [{server(Queue), #{queue => name(Queue)}} || Queue <- list(rabbit_quorum_queue)],
-    Await = fun({Name, _}) ->
-        _ = lists:member(Name, Shared) andalso await_leader(Name),
-        await_progress(Name, pending(Name))
-    end,
-    [Group || {{_, Group}, {error, timeout}} <- concurrently(Await, Groups, ?PATIENCE)].
+    Busy = [{Name, Applied, Group} || {Name, Group} <- Groups, Applied <- [pending(Name)], Applied =/= none],
+    Stalled = lasting(fun({Name, Applied, _}) -> pending(Name) =:= Applied end, Busy, ?PATIENCE),
+    [#{name => Name} || Name <- Leaderless] ++ [Group || {_, _, Group} <- Stalled].
 
-await_leader(Name) ->
-    case ra:members({Name, node()}, ?PATIENCE) of
-        {ok, _, _} -> ok;
-        _ -> timer:sleep(200), await_leader(Name)
-    end.
-
-await_progress(_, none) ->
-    ok;
-await_progress(Name, Applied) ->
-    timer:sleep(200),
-    pending(Name) =/= Applied orelse await_progress(Name, Applied).
-
+%% pending returns the last applied index of a local leader that has further entries to apply, or else none.
 pending(Name) ->
     case erlang:function_exported(ra, key_metrics, 1) andalso ra:key_metrics({Name, node()}) of
         #{state := leader, last_index := Last, last_applied := Applied} when Last > Applied -> Applied;
@@ -166,7 +135,7 @@ pending(Name) ->
     end.
 
 %% deleted_replicas returns the quorum queues of which this node has neither a registered replica nor any files.
-deleted_replicas() ->
+deleted_replicas(_) ->
     Registered = maps:from_list(ra_directory:list_registered(quorum_queues)),
     #{data_dir := Root} = ra_system:fetch(quorum_queues),
     {ok, Entries} = file:list_dir(Root),
@@ -184,41 +153,25 @@ owner(Directory) ->
 
 %%% Queues
 
-%% queues returns the statistics that the queues led by this node have last reported.
-queues() ->
-    Limited = [Queue || Queue <- list(rabbit_quorum_queue), rejects_when_full(Queue), {_, _, All} <- counts(Queue), All > 0],
-    Blocking = [name(Queue) || {Queue, {ok, true}} <- concurrently(fun blocks_publishers/1, Limited, ?PATIENCE)],
+%% limited_queues returns the last statistics of the queues that this node leads, and that reject messages when they
+%% are full.
+limited_queues(_) ->
     [
         (name(Queue))#{
-            ready => Ready, unacknowledged => Unacknowledged, readyBytes => metric(Queue, message_bytes_ready),
-            deadLettered => metric(Queue, messages_dlx), rejects => rejects_when_full(Queue),
-            blocking => lists:member(name(Queue), Blocking), silentOwner => owner_without_heartbeats(Queue),
+            ready => Ready, readyBytes => metric(Queue, message_bytes_ready),
+            deadLettered => metric(Queue, messages_dlx),
             maxLength => limit(Queue, <<"max-length">>), maxBytes => limit(Queue, <<"max-length-bytes">>)
         }
-     || Queue <- rabbit_amqqueue:list(), {Ready, Unacknowledged, _} <- counts(Queue)
+     || Queue <- rabbit_amqqueue:list(), {Ready, _} <- counts(Queue), rejects_when_full(Queue)
     ].
 
-%% counts returns an empty list unless this node leads the queue and has its statistics.
+%% counts returns a list with a queue's ready and unacknowledged messages. The list is empty unless this node leads
+%% the queue and has its statistics.
 counts(Queue) ->
-    [{Ready, Unacknowledged, All}
+    [{Ready, Unacknowledged}
      || leader_node(Queue) =:= node(),
-        {_, Ready, Unacknowledged, All, _} <- ets:lookup(queue_coarse_metrics, amqqueue:get_name(Queue)),
+        {_, Ready, Unacknowledged, _, _} <- ets:lookup(queue_coarse_metrics, amqqueue:get_name(Queue)),
         is_integer(Ready), is_integer(Unacknowledged)].
-
-%% A quorum queue that was full rejects its publishers until it is down to 80% of its limit. Only its state shows
-%% whether it was full.
-blocks_publishers(Queue) ->
-    Query = fun(State) ->
-        [Since || Field <- tuple_to_list(State), is_map(Field),
-                  {enqueuer, _, _, _, Since, _, _} <- maps:values(Field), is_integer(Since)]
-    end,
-    {ok, {_, Blocked}, _} = ra:local_query(amqqueue:get_pid(Queue), Query),
-    Blocked =/= [].
-
-owner_without_heartbeats(Queue) ->
-    hd([#{connection => text("~w", [Pid]), name => proplists:get_value(name, Info), user => proplists:get_value(user, Info)}
-        || {Pid, Info} <- ets:lookup(connection_created, amqqueue:get_exclusive_owner(Queue)),
-           proplists:get_value(timeout, Info) =:= 0] ++ [#{}]).
 
 metric(Queue, Key) ->
     lists:sum([Value || {_, Metrics, _} <- ets:lookup(queue_metrics, amqqueue:get_name(Queue)),
@@ -243,11 +196,17 @@ limit(Queue, Key) ->
     end.
 
 %% A classic queue whose process was killed can still be listed as running.
-crashed_queues() ->
-    [name(Queue) || Queue <- list(rabbit_classic_queue), not is_pid(amqqueue:get_exclusive_owner(Queue)),
-                    Pid <- [local_process(Queue)], is_pid(Pid), not is_process_alive(Pid)].
+crashed_queues(_) ->
+    Local = [Queue || Queue <- list(rabbit_classic_queue), not is_pid(amqqueue:get_exclusive_owner(Queue)),
+                      is_pid(local_process(Queue))],
+    %% A queue that has been deleted or restarted since it was listed no longer has the same process.
+    HasCrashed = fun(Queue) ->
+        Pid = local_process(Queue),
+        not is_process_alive(Pid) andalso [Pid] =:= [local_process(Current) || Current <- reread(Queue)]
+    end,
+    [name(Queue) || Queue <- lasting(HasCrashed, Local, ?RESTART_TIME)].
 
-sizes() ->
+sizes(_) ->
     [(name(Queue))#{memory => memory(Queue), disk => disk(amqqueue:get_type(Queue), Queue)}
      || Queue <- rabbit_amqqueue:list()].
 
@@ -267,53 +226,57 @@ disk(_, Queue) ->
 directory_size(Directory) ->
     filelib:fold_files(unicode:characters_to_list(Directory), "", true, fun(F, Sum) -> Sum + filelib:file_size(F) end, 0).
 
-%%% Routing
-
-%% broken_routes returns the bindings that are listed, but missing from the indexes with which this node routes
-%% messages. RabbitMQ 3.10 is not checked.
-broken_routes() ->
-    Bindings = [
-        {{Type, Source, if Type =:= fanout -> <<>>; true -> Key end}, Destination}
-     || erlang:function_exported(rabbit_db_binding, match_routing_key, 3),
-        {binding, Source, Key, Destination, _} <- rabbit_db_binding:get_all(),
-        {ok, Exchange} <- [rabbit_exchange:lookup(Source)],
-        {type, Type} <- rabbit_exchange:info(Exchange, [type]),
-        lists:member(Type, [direct, fanout, topic])
-    ],
-    Routes = [{Route, Destination} || Route <- lists:usort([R || {R, _} <- Bindings]), Destination <- route(Route)],
-    [text("from ~ts to ~ts", [rabbit_misc:rs(Source), rabbit_misc:rs(Destination)])
-     || {{_, Source, _}, Destination} <- lists:usort(Bindings) -- Routes].
-
-route({direct, Source, Key}) -> rabbit_db_binding:match_routing_key(Source, [Key], true);
-route({fanout, Source, _}) -> rabbit_db_binding:match_routing_key(Source, ['_'], false);
-%% Every pattern matches itself.
-route({topic, Source, Pattern}) -> rabbit_db_topic_exchange:match(Source, Pattern, #{}).
-
 %%% Clients
+
+%% clients counts the node's connections, their channels and the blocked connections, for each user.
+clients(_) ->
+    Count = fun({Pid, Created}, Users) ->
+        User = proplists:get_value(user, Created, <<>>),
+        Metrics = lists:append([Found || {_, Found} <- ets:lookup(connection_metrics, Pid)]),
+        Channels = lists:sum([N || {channels, N} <- Metrics, is_integer(N)]),
+        Blocked = length([blocked || {state, blocked} <- Metrics]),
+        {AllConnections, AllChannels, AllBlocked} = maps:get(User, Users, {0, 0, 0}),
+        Users#{User => {AllConnections + 1, AllChannels + Channels, AllBlocked + Blocked}}
+    end,
+    [#{user => User, connections => Connections, channels => Channels, blocked => Blocked}
+     || {User, {Connections, Channels, Blocked}} <- maps:to_list(ets:foldl(Count, #{}, connection_created))].
 
 %% stuck_publishers returns the connections that flow control keeps blocked. A connection that is only slowed down
 %% is unblocked several times a second, which changes the time at which it was last blocked.
-stuck_publishers() ->
-    Blocked = fun() ->
-        [{Pid, proplists:get_value(credit_blocked_at, Dictionary)}
-         || Pid <- rabbit_networking:local_connections(),
-            {_, Dictionary} <- [process_info(Pid, dictionary)],
-            proplists:get_value(credit_blocked, Dictionary, []) =/= []]
-    end,
+stuck_publishers(_) ->
+    Blocked = [{Pid, At} || Pid <- rabbit_networking:local_connections(), At <- blocked_at(Pid)],
     [#{user => User, name => Name, connection => text("~w", [Pid])}
-     || {Pid, _} <- persisting(Blocked, ?STARVED_FOR),
+     || {Pid, _} <- lasting(fun({Pid, At}) -> blocked_at(Pid) =:= [At] end, Blocked, ?STARVED_FOR),
         [{_, User}, {_, Name}] <- [rabbit_reader:info(Pid, [user, name])]].
 
-%% starved_consumers returns the consumers of the queues that have ready messages, but have handed out none. If a
-%% queue or a channel does not respond, hung_processes reports it.
-starved_consumers() ->
-    Suspects = [Queue || Queue <- list(rabbit_classic_queue) ++ list(rabbit_quorum_queue),
-                         {Ready, 0, _} <- counts(Queue), Ready > 0],
-    lists:append([Starved || {_, {ok, Starved}} <- concurrently(fun starved_consumers/1, Suspects, ?WATCH_FOR)]).
+blocked_at(Connection) ->
+    [proplists:get_value(credit_blocked_at, Dictionary)
+     || {_, Dictionary} <- [process_info(Connection, dictionary)],
+        proplists:get_value(credit_blocked, Dictionary, []) =/= []].
+
+%% starved_consumers returns the consumers of the queues that have ready messages, but hand out none. A queue is only
+%% asked if its statistics look that way.
+starved_consumers(_) ->
+    LooksStarved = fun(Queue) ->
+        [] =/= [Ready || {Ready, 0} <- counts(Queue), Ready > 0] andalso metric(Queue, consumers) > 0
+    end,
+    Queues = list(rabbit_classic_queue) ++ list(rabbit_quorum_queue),
+    Suspects = [{Queue, idle_consumers(Queue)} || Queue <- Queues, LooksStarved(Queue)],
+    IsStarved = fun({Queue, Idle}) -> Idle =/= [] andalso LooksStarved(Queue) andalso idle_consumers(Queue) =:= Idle end,
+    lists:append([Idle || {_, Idle} <- lasting(IsStarved, Suspects, ?STARVED_FOR)]).
+
+%% A queue or a channel can be deleted at any moment.
+idle_consumers(Queue) ->
+    try
+        consumers_if_all_idle(Queue)
+    catch
+        exit:_ -> [];
+        error:{erpc, _} -> []
+    end.
 
 %% Only a consumer that uses AMQP 0-9-1 with acknowledgements is known to have room if it holds nothing. With classic
 %% queues, a prefetch limit can apply to the whole channel.
-starved_consumers(Queue) ->
+consumers_if_all_idle(Queue) ->
     Consumers = rabbit_amqqueue:consumers(Queue),
     Idle = [
         (name(Queue))#{user => User, channel => Name, connection => text("~w", [Connection])}
@@ -327,40 +290,29 @@ starved_consumers(Queue) ->
     ],
     [Consumer || length(Idle) =:= length(Consumers), Consumer <- Idle].
 
-stuck_consumers(HeldFor, WatchFor) ->
-    Channels = [Pid || {Pid, Metrics} <- ets:tab2list(channel_metrics),
-                       proplists:get_value(messages_unacknowledged, Metrics, 0) > 0],
-    Outcomes = concurrently(fun(Pid) -> stuck_consumers(Pid, HeldFor, WatchFor) end, Channels, ?PATIENCE),
-    %% A channel may have been closed meanwhile. If it does not respond, hung_processes reports it.
-    [] = [Reason || {Pid, {error, Reason}} <- Outcomes, Reason =/= timeout, is_process_alive(Pid)],
-    lists:append([Stuck || {_, {ok, Stuck}} <- Outcomes]).
+%% redelivery_loops returns the queues whose consumers on this node keep receiving messages again, and acknowledge
+%% none.
+redelivery_loops(_) ->
+    Before = maps:filter(fun(_, {Redelivered, _}) -> Redelivered > 0 end, deliveries()),
+    _ = map_size(Before) > 0 andalso timer:sleep(?LOOP_SECONDS * 1000),
+    [#{vhost => VHost, name => Name}
+     || {{resource, VHost, queue, Name} = Queue, {Redelivered, Acknowledged}} <- maps:to_list(deliveries()),
+        #{Queue := {RedeliveredBefore, AcknowledgedBefore}} <- [Before],
+        Redelivered - RedeliveredBefore >= ?LOOP_SECONDS, Acknowledged =:= AcknowledgedBefore].
 
-stuck_consumers(Channel, HeldFor, WatchFor) ->
-    Held = deliveries(sys:get_state(Channel, infinity)),
-    Old = lists:usort([Queue || {Queue, _, At} <- Held, age(At) >= HeldFor]),
-    Unsettled = fun() ->
-        Old -- [Queue || Old =/= [], {Queue, _, _} <- Held -- deliveries(sys:get_state(Channel, infinity))]
+%% deliveries returns the redeliveries and acknowledgements of each queue, summed over this node's channels.
+deliveries() ->
+    Add = fun({{_Channel, Queue}, _, _, _, _, Redelivered, Acknowledged, _, _}, Queues) ->
+        {AllRedelivered, AllAcknowledged} = maps:get(Queue, Queues, {0, 0}),
+        Queues#{Queue => {AllRedelivered + Redelivered, AllAcknowledged + Acknowledged}}
     end,
-    [
-        #{vhost => VHost, name => Name, held => length(Ages), seconds => lists:max(Ages) div 1000,
-          user => proplists:get_value(user, Info), channel => proplists:get_value(name, Info),
-          connection => text("~w", [proplists:get_value(connection, Info)])}
-     || {resource, VHost, queue, Name} = Queue <- persisting(Unsettled, WatchFor),
-        Ages <- [[age(At) || {From, _, At} <- Held, From =:= Queue]],
-        Info <- [rabbit_channel:info(Channel, [user, name, connection])]
-    ].
+    ets:foldl(Add, #{}, channel_queue_metrics).
 
-%% deliveries finds the unacknowledged messages in a channel's state, whose layout differs between releases.
-deliveries({pending_ack, Tag, _, At, Queue, _}) -> [{Queue, Tag, At}];
-deliveries(Tuple) when is_tuple(Tuple) -> deliveries(tuple_to_list(Tuple));
-deliveries([Head | Tail]) -> deliveries(Head) ++ deliveries(Tail);
-deliveries(_) -> [].
+%% broken_links returns up to 20 shovels and federation links. It omits the reasons, which can contain passwords.
+broken_links(_) ->
+    lasting(fun(Link) -> lists:member(Link, stopped_links()) end, lists:sublist(stopped_links(), 20), ?RESTART_TIME).
 
-%% Depending on the release, the time of a delivery comes from either clock.
-age(At) -> min(abs(os:system_time(millisecond) - At), abs(erlang:monotonic_time(millisecond) - At)).
-
-%% broken_links omits the reasons, which can contain passwords.
-broken_links() ->
+stopped_links() ->
     IsRunning = fun(State) -> is_tuple(State) andalso element(1, State) =:= running end,
     Shovels = [
         text("shovel ~ts", [case element(1, Shovel) of {_VHost, Name} -> Name; Name -> Name end])
@@ -376,29 +328,20 @@ broken_links() ->
 
 %%% Helpers
 
-%% concurrently pairs each element with {ok, Fun(Element)} or {error, Reason}.
-concurrently(Fun, Elements, Timeout) ->
-    Run = fun(Element) -> exit(try {ok, Fun(Element)} catch _:Reason -> {error, Reason} end) end,
-    Workers = [{Element, spawn_monitor(fun() -> Run(Element) end)} || Element <- Elements],
-    Deadline = erlang:monotonic_time(millisecond) + Timeout,
-    [
-        receive
-            {'DOWN', Ref, _, _, {Tag, _} = Outcome} when Tag =:= ok; Tag =:= error -> {Element, Outcome};
-            {'DOWN', Ref, _, _, Other} -> {Element, {error, Other}}
-        after max(0, Deadline - erlang:monotonic_time(millisecond)) ->
-            demonitor(Ref, [flush]),
-            exit(Pid, kill),
-            {Element, {error, timeout}}
-        end
-     || {Element, {Pid, Ref}} <- Workers
-    ].
+%% lasting returns the elements for which Holds is true whenever it is checked during a period. It returns as soon as
+%% no element is left, so a healthy node is not watched for long.
+lasting(Holds, Elements, Milliseconds) ->
+    lasting_until(Holds, Elements, erlang:monotonic_time(millisecond) + Milliseconds).
 
-%% persisting returns the elements that Find returns both before and after a pause.
-persisting(Find, Pause) ->
-    case Find() of
-        [] -> [];
-        First -> timer:sleep(Pause), First -- (First -- Find())
+lasting_until(Holds, Elements, Deadline) ->
+    Remaining = lists:filter(Holds, Elements),
+    Time = Deadline - erlang:monotonic_time(millisecond),
+    case Remaining =/= [] andalso Time > 0 of
+        true -> timer:sleep(min(Time, ?INTERVAL)), lasting_until(Holds, Remaining, Deadline);
+        false -> Remaining
     end.
+
+reread(Queue) -> [Current || {ok, Current} <- [rabbit_amqqueue:lookup(amqqueue:get_name(Queue))]].
 
 list(Type) -> [Queue || Queue <- rabbit_amqqueue:list(), amqqueue:get_type(Queue) =:= Type].
 
@@ -431,14 +374,14 @@ text(Format, Arguments) -> unicode:characters_to_binary(io_lib:format(Format, Ar
 %%% Self-test
 
 self_test(#{classic := #{<<"vhost">> := VHost, <<"name">> := Name}}) ->
-    #{errors := Errors} = Result = inspect(#{<<"sizes">> => true}),
-    [] = maps:to_list(Errors),
-    [] = lists:append([maps:get(Key, Result) || Key <- [processes, missing, groups, crashed, deleted, routes]]),
-    [_ | _] = [Size || #{disk := Disk, memory := Memory} = Size <- maps:get(sizes, Result), Disk > 0, Memory > 0],
-    _ = rabbit_json:encode(Result),
+    Checks = [hung_processes, missing_processes, stalled_groups, deleted_replicas, limited_queues, crashed_queues,
+              clients, stuck_publishers, starved_consumers, redelivery_loops, broken_links],
+    [] = [{Check, Answer} || Check <- Checks, Answer <- [warren_budget:call(?MODULE, Check, null)],
+                             Answer =/= {ok, <<"[]">>}],
+    [_ | _] = [Size || #{disk := Disk, memory := Memory} = Size <- sizes(null), Disk > 0, Memory > 0],
     {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)),
     Pid = local_process(Queue),
     true = erlang:suspend_process(Pid),
-    Hung = hung_processes(50),
+    Hung = hung_for(50),
     true = erlang:resume_process(Pid),
     [_] = [Process || #{queue := #{name := Found}} = Process <- Hung, Found =:= Name].

@@ -5,6 +5,7 @@
          use_cookie/1, begin_raft_chaos/1, end_raft_chaos/1, roll_over_wal/1, force_checkpoints/1,
          stop_vhost/1, resume_vhost_reconciliation/1, crash_replicas/1, stop_raft_system/1,
          is_raft_system_running/1, self_test/1]).
+-actions(all).
 
 %% This module only exists in some series, so the self-test does not require it.
 -series_specific([rabbit_chaos]).

@@ -3,6 +3,7 @@
 -module(warren_lock).
 
 -export([acquire/1, self_test/1]).
+-actions([acquire/1]).
 
 %% The number of retries, each after a short random delay, for when two nodes ask for the lock at once.
 -define(RETRIES, 2).

@@ -5,6 +5,8 @@
 -export([app_state/1, in_maintenance/1, report/1, max_message_size/1, set_address/1, forget_certificates/1,
          queues_over_limit/1, quorum_groups/1, streams/1, add_replica/1, remove_replica/1, transfer_leadership/1,
          crashed_queues/1, non_voters/1, write_missing_plugins/1, self_test/1]).
+-actions([set_address/1, forget_certificates/1, add_replica/1, remove_replica/1, transfer_leadership/1,
+          write_missing_plugins/1]).
 
 %% These modules and functions only exist in some series, so the self-test does not require them.
 -series_specific([{ra, key_metrics, 1}, {rabbit_quorum_queue, add_member, 4}, {rabbit_quorum_queue, add_member, 5},

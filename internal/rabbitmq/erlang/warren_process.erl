@@ -8,17 +8,21 @@
 -define(RESTART_DELAY, 1000).
 
 %% start calls Run in a process with the given name, and restarts that process unless it exits with the reason
-%% shutdown. The process is not linked, so its exit cannot take another process down.
+%% shutdown. The process is not linked, so its exit cannot take another process down. It is killed, and
+%% restarted, if it outgrows the memory budget.
 start(Name, Run) -> start(Name, Run, Run).
 
 %% After a restart, the process calls Rerun instead of Run.
-start(Name, Run, Rerun) -> spawn(fun() -> supervise(Name, Run, Rerun) end).
+start(Name, Run, Rerun) ->
+    _ = spawn(fun() -> supervise(Name, Run, Rerun) end),
+    ok.
 
 supervise(Name, Run, Rerun) ->
-    {_, Ref} = spawn_monitor(fun() ->
+    Named = fun() ->
         true = register(Name, self()),
         Run()
-    end),
+    end,
+    {_, Ref} = spawn_opt(Named, [monitor, warren_budget:heap_limit()]),
     receive
         {'DOWN', Ref, process, _, shutdown} ->
             ok;

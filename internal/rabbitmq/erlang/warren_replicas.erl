@@ -13,6 +13,7 @@
 
 -export([survey/1, keep_replicating/1, isolate/1, prepare_transfers/1, seal/1, keep_queues_alive/1,
          dead_letter_targets/1, self_test/1]).
+-actions([keep_replicating/1, isolate/1, prepare_transfers/1, seal/1, keep_queues_alive/1]).
 
 -define(USER, <<"warren">>).
 %% A time after every message's expiry, in milliseconds since 1970: the year 2100.
@@ -572,7 +573,10 @@ stream_folder(Q) -> osiris_log:directory(maps:get(name, amqqueue:get_type_state(
 %% processes fails.
 each(F, List) ->
     Numbered = lists:enumerate(List),
-    Share = fun(I) -> fun() -> exit({done, [F(X) || {N, X} <- Numbered, N rem 32 =:= I]}) end end,
+    Share = fun(I) ->
+        Own = [X || {N, X} <- Numbered, N rem 32 =:= I],
+        fun() -> exit({done, lists:map(F, Own)}) end
+    end,
     lists:append([
         receive
             {'DOWN', Ref, _, _, {done, Results}} -> Results;

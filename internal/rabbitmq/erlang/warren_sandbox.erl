@@ -12,6 +12,7 @@
 
 -export([boot/1, set_clock/2, enforce_limits/0, next_expiry/1, count_at_shutdown/1, take_dead_letters/1,
          self_test/1]).
+-actions([boot/1]).
 %% These functions are the targets of the redirected calls.
 -export([system_time/1, time_offset/1, send_after/3, args_policy_lookup/3, publish/5, lookup/1, read/2,
          evaluate_retention/2]).

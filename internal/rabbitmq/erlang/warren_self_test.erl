@@ -8,6 +8,7 @@
 -module(warren_self_test).
 
 -export([run/1, declare/3]).
+-actions([run/1]).
 
 %% The timeouts for the boot and for the test of one module, in milliseconds.
 -define(BOOT_TIMEOUT, 300000).

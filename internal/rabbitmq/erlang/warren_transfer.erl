@@ -15,6 +15,7 @@
 -module(warren_transfer).
 
 -export([listen/1, self_test/1]).
+-actions([listen/1]).
 %% This function is exported for the self-test of warren_replicas.
 -export([put_test_message/2]).
 

@@ -1,0 +1,176 @@
+%% warren_budget limits what Warren's code may cost a node. How much there is to look at depends on what the node's
+%% clients have created, so no inspection can be trusted to stay small.
+%%
+%% loader.erl makes every call through call/3. A function is an inspection, and runs under the budget, unless its
+%% module lists it in the attribute actions. An action changes the node, so it must not be ended halfway.
+-module(warren_budget).
+
+-export([call/3, run/1, heap_limit/0, self_test/1]).
+
+%% An inspection may use a twentieth of the node's memory, and two inspections may run at once.
+-define(MEMORY_SHARE, 20).
+-define(SLOTS, [warren_inspection_1, warren_inspection_2]).
+%% The number of processes that an inspection may have at once.
+-define(PROCESSES, 40).
+%% How long an inspection may wait for a slot, and how long it may then run, in milliseconds.
+-define(TIME, 60000).
+%% The time between two measurements of an inspection's memory, in milliseconds.
+-define(INTERVAL, 10).
+
+%% call returns {ok, JSON} with the function's result, or {error, Text}.
+call(Module, Function, Argument) ->
+    Apply = fun() -> iolist_to_binary(rabbit_json:encode(Module:Function(Argument))) end,
+    Actions = proplists:get_value(actions, Module:module_info(attributes), []),
+    case lists:member(all, Actions) orelse lists:member({Function, 1}, Actions) of
+        true -> attempt(Apply);
+        false -> in_own_process(fun() -> in_slot(Apply, ?SLOTS, now_in_ms() + ?TIME) end)
+    end.
+
+%% A process holds a slot by having its name, so the slot becomes free however the process ends.
+in_slot(Fun, [Slot | Others], Deadline) ->
+    try register(Slot, self()) of
+        true -> supervise(Fun, budget())
+    catch
+        error:badarg -> in_slot(Fun, Others, Deadline)
+    end;
+in_slot(Fun, [], Deadline) ->
+    timer:sleep(5 * ?INTERVAL),
+    case now_in_ms() < Deadline of
+        true -> in_slot(Fun, ?SLOTS, Deadline);
+        false -> {error, <<"other inspections have kept the node busy">>}
+    end.
+
+%% run calls Fun under the budget, and returns {ok, Result} or {error, Text}. It is for the resident modules,
+%% which must not wait for a slot.
+run(Fun) -> run(Fun, budget()).
+
+run(Fun, Budget) -> in_own_process(fun() -> supervise(Fun, Budget) end).
+
+budget() -> #{bytes => memory_budget(), processes => ?PROCESSES, milliseconds => ?TIME}.
+
+%% Unless the node has a memory limit, RabbitMQ reads a file here, which fails without file descriptors.
+memory_budget() ->
+    try
+        vm_memory_monitor:get_total_memory() div ?MEMORY_SHARE
+    catch
+        _:_ -> (1 bsl 30) div ?MEMORY_SHARE
+    end.
+
+%% heap_limit returns the spawn option with which the VM kills a process that outgrows the budget.
+heap_limit() -> heap_limit(memory_budget()).
+
+heap_limit(Bytes) ->
+    {max_heap_size, #{size => Bytes div erlang:system_info(wordsize), kill => true, error_logger => false}}.
+
+%% supervise runs Fun in a worker, and ends the worker and all its descendants when Fun returns or exceeds the
+%% budget. It learns of the descendants by tracing them.
+supervise(Fun, #{bytes := Bytes, milliseconds := Milliseconds} = Budget) ->
+    process_flag(priority, high),
+    Supervisor = self(),
+    Work = fun() -> receive start -> Supervisor ! {finished, attempt(Fun)} end end,
+    {Worker, _} = spawn_opt(Work, [monitor, heap_limit(Bytes)]),
+    1 = erlang:trace(Worker, true, [procs, set_on_spawn]),
+    erlang:send_after(Milliseconds, self(), expired),
+    erlang:send_after(?INTERVAL, self(), measure),
+    Worker ! start,
+    {Outcome, Remaining} = watch([Worker], Budget),
+    kill(Remaining),
+    Outcome.
+
+watch(Processes, #{processes := Max}) when length(Processes) > Max ->
+    {exceeded("~b processes", Max), Processes};
+watch(Processes, #{bytes := Bytes, milliseconds := Milliseconds} = Budget) ->
+    TooLarge = {exceeded("~b MiB of memory", Bytes bsr 20), Processes},
+    receive
+        {finished, Outcome} ->
+            {Outcome, Processes};
+        {'DOWN', _, process, _, killed} ->
+            TooLarge;
+        {'DOWN', _, process, _, Reason} ->
+            {{error, describe(Reason, [])}, Processes};
+        expired ->
+            {exceeded("~b seconds", Milliseconds div 1000), Processes};
+        measure ->
+            erlang:send_after(?INTERVAL, self(), measure),
+            case lists:sum([memory(Pid) || Pid <- Processes]) > Bytes of
+                true -> TooLarge;
+                false -> watch(Processes, Budget)
+            end;
+        Trace ->
+            watch(follow(Trace, Processes), Budget)
+    end.
+
+follow({trace, Pid, spawned, _, _}, Processes) -> [Pid | Processes];
+follow({trace, Pid, exit, _}, Processes) -> lists:delete(Pid, Processes);
+follow(_, Processes) -> Processes.
+
+%% Large binaries are stored outside a process's heap, so the heap limit does not cover them.
+memory(Pid) ->
+    case process_info(Pid, [memory, garbage_collection_info]) of
+        [{_, Bytes}, {_, Heaps}] ->
+            Words = proplists:get_value(bin_vheap_size, Heaps) + proplists:get_value(bin_old_vheap_size, Heaps),
+            Bytes + Words * erlang:system_info(wordsize);
+        undefined ->
+            0
+    end.
+
+%% kill ends the processes, and then those that they have spawned in the meantime.
+kill(Processes) ->
+    Monitors = [monitor(process, Pid) || Pid <- Processes],
+    _ = [exit(Pid, kill) || Pid <- Processes],
+    _ = [receive {'DOWN', Monitor, _, _, _} -> ok end || Monitor <- Monitors],
+    Delivery = erlang:trace_delivered(all),
+    case spawned_until(Delivery) of
+        [] -> ok;
+        Spawned -> kill(Spawned)
+    end.
+
+spawned_until(Delivery) ->
+    receive
+        {trace_delivered, all, Delivery} -> [];
+        {trace, Pid, spawned, _, _} -> [Pid | spawned_until(Delivery)];
+        _ -> spawned_until(Delivery)
+    end.
+
+exceeded(Format, Limit) -> {error, text("it was stopped because it exceeded its budget of " ++ Format, [Limit])}.
+
+attempt(Fun) ->
+    try
+        {ok, Fun()}
+    catch
+        _:Reason:Stack -> {error, describe(Reason, Stack)}
+    end.
+
+%% The process is not linked to the caller, so the budget is still enforced if the caller has gone.
+in_own_process(Fun) ->
+    {_, Monitor} = spawn_monitor(fun() -> exit({outcome, Fun()}) end),
+    receive
+        {'DOWN', Monitor, _, _, {outcome, Outcome}} -> Outcome;
+        {'DOWN', Monitor, _, _, Reason} -> {error, describe(Reason, [])}
+    end.
+
+%% describe formats an exception. It limits the depth and omits arguments, because they can contain messages or
+%% secrets.
+describe(Reason, Stack) ->
+    Where = [io_lib:format(" in ~w:~w", [M, F]) || {M, F, _, _} <- lists:sublist(Stack, 2)],
+    text("~0tP~ts", [Reason, 12, Where]).
+
+text(Format, Arguments) -> unicode:characters_to_binary(io_lib:format(Format, Arguments)).
+
+now_in_ms() -> erlang:monotonic_time(millisecond).
+
+%%% Self-test
+
+self_test(_) ->
+    true = vm_memory_monitor:get_total_memory() > 0,
+    Small = #{bytes => 1 bsl 20, processes => 3, milliseconds => 30000},
+    Idle = fun() -> timer:sleep(infinity) end,
+    {ok, Orphan} = run(fun() -> spawn(Idle) end, Small),
+    false = is_process_alive(Orphan),
+    TooLarge = exceeded("~b MiB of memory", 1),
+    TooLarge = run(fun() -> length(lists:seq(1, 1 bsl 20)) end, Small),
+    TooLarge = run(fun() -> Large = binary:copy(<<0>>, 1 bsl 22), timer:sleep(20000), Large end, Small),
+    TooMany = exceeded("~b processes", 3),
+    TooMany = run(fun() -> [spawn(Idle) || _ <- lists:seq(1, 3)], Idle() end, Small),
+    TooLong = exceeded("~b seconds", 0),
+    TooLong = run(Idle, Small#{milliseconds := 50}).

@@ -62,6 +62,61 @@ func MaxConnections(openFiles int) int {
 	return (openFiles - fixedNodeDescriptors) / descriptorsPerConnection
 }
 
+const (
+	// idleNodeMemory is the memory that a node without clients and queues uses, in bytes.
+	idleNodeMemory = 128 << 20
+	// channelMemory is the memory that a node needs for an idle channel, in bytes. A node with a memory limit of
+	// 1 GiB was killed at 33,000 channels (measured with RabbitMQ 4.3).
+	channelMemory = 28 << 10
+	// channelMemoryShare is the fraction of the memory between an idle node's and the high watermark that
+	// channels may use. A connection needs about three times the memory of a channel, so any number of
+	// connections that fits below the watermark can have two channels each.
+	channelMemoryShare = 0.75
+)
+
+// ChannelMax returns the maximum number of AMQP 0-9-1 channels on a node, or 0 if the nodes have no memory
+// limit. A memory alarm does not stop clients from opening channels, so without this limit, a client that
+// leaks them would first block all publishers and then get its node killed.
+//
+// The limit for each connection remains RabbitMQ's default of 2,047, because RabbitMQ refuses a client that
+// asks for more than the limit when it connects.
+func (c *Cluster) ChannelMax() int {
+	return int(max(0, c.watermarkBytes()-idleNodeMemory) * channelMemoryShare / channelMemory)
+}
+
+// watermarkBytes returns the memory high watermark in bytes, or 0 if the nodes have no memory limit.
+func (c *Cluster) watermarkBytes() float64 {
+	return float64(c.MemoryLimit.Bytes()) * c.MemoryHighWatermark
+}
+
+const (
+	// DefaultErlangPorts and DefaultErlangProcesses are the limits that RabbitMQ's start script sets.
+	DefaultErlangPorts     = 1 << 16
+	DefaultErlangProcesses = 1 << 20
+	// maxErlangProcesses is the highest limit that Erlang accepts.
+	maxErlangProcesses = 1<<27 - 1
+
+	// These are the numbers of Erlang processes for a connection with TLS and heartbeats, for a channel, and for
+	// everything else, which is mostly queues.
+	processesPerConnection = 12
+	processesPerChannel    = 4
+	fixedNodeProcesses     = 1 << 18
+	// ChannelsPerConnection is the number of channels that a typical connection has: one for publishing and one
+	// for consuming.
+	ChannelsPerConnection = 2
+)
+
+// ErlangPorts returns the limit on a node's Erlang ports. Each socket is both a port and an open file.
+func (c *Cluster) ErlangPorts() int { return max(DefaultErlangPorts, c.OpenFiles()) }
+
+// ErlangProcesses returns the limit on a node's Erlang processes. It is high enough for the node to reach its
+// limits on connections and channels.
+func (c *Cluster) ErlangProcesses() int {
+	channels := max(c.ChannelMax(), ChannelsPerConnection*c.ConnectionMax)
+	needed := processesPerConnection*c.ConnectionMax + processesPerChannel*channels + fixedNodeProcesses
+	return min(max(DefaultErlangProcesses, needed), maxErlangProcesses)
+}
+
 // BalancerLimits contains the limits of an HAProxy process.
 type BalancerLimits struct {
 	// AMQPConnectionMax limits concurrent AMQP connections. It is the sum of the nodes' limits, capped by the
@@ -109,6 +164,13 @@ const (
 	// to the queues' segment files. In addition, an idle node uses 130 MiB, which is a fifth of the watermark
 	// with a memory limit of 1 GiB.
 	watermarkToWALRatio = 5
+
+	// DefaultWALEntries is RabbitMQ's default limit on the entries in the write-ahead log. Series before 4.0
+	// have no limit.
+	DefaultWALEntries = 500_000
+	// watermarkPerWALEntry is the part of the memory high watermark that is set aside for each entry in the
+	// write-ahead log, in bytes. With a memory limit of 1 GiB, it allows about 100,000 entries.
+	watermarkPerWALEntry = 6 << 10
 )
 
 // WALSize returns the size in bytes at which the write-ahead log is closed and flushed to the queues'
@@ -119,9 +181,18 @@ const (
 // The memory alarm would then never clear, because the log is flushed only when it is full, and blocked
 // publishers cannot fill it (observed with 1 GiB of memory and 64 KiB messages).
 func (c *Cluster) WALSize() int64 {
-	size := int64(float64(c.MemoryLimit.Bytes()) * c.MemoryHighWatermark / watermarkToWALRatio)
+	size := int64(c.watermarkBytes() / watermarkToWALRatio)
 	if size >= DefaultWALSize {
 		return 0
 	}
 	return size
+}
+
+// WALEntries returns the number of entries at which the write-ahead log is closed and flushed, even if it
+// has not reached [Cluster.WALSize]. It returns 0 if the nodes have no memory limit.
+//
+// A small message needs several times as much memory as it takes up in the log. The size limit alone would
+// therefore let one fast producer of small messages raise memory alarms.
+func (c *Cluster) WALEntries() int {
+	return min(int(c.watermarkBytes()/watermarkPerWALEntry), DefaultWALEntries)
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -24,4 +25,34 @@ func TestWALSize(t *testing.T) {
 		c := Cluster{Config: Config{MemoryLimit: Size(fmt.Sprint(tc.limit)), MemoryHighWatermark: tc.watermark}}
 		require.Equal(t, tc.want, c.WALSize(), "%d bytes, %g", tc.limit, tc.watermark)
 	}
+}
+
+func TestLimitsFollowTheMemoryLimit(t *testing.T) {
+	for _, tc := range []struct {
+		limit                Size
+		walEntries, channels int
+	}{
+		{"none", 0, 0},
+		{"320MiB", 32_768, 1_755},
+		{"1GiB", 104_857, 13_341},
+		{"8GiB", DefaultWALEntries, 131_306},
+	} {
+		c := Cluster{Config: Config{MemoryLimit: tc.limit, MemoryHighWatermark: 0.6}}
+		assert.Equal(t, tc.walEntries, c.WALEntries(), tc.limit)
+		assert.Equal(t, tc.channels, c.ChannelMax(), tc.limit)
+	}
+}
+
+func TestErlangLimitsLetANodeReachItsOtherLimits(t *testing.T) {
+	c := Cluster{Config: Config{MemoryLimit: "1GiB", MemoryHighWatermark: 0.6, ConnectionMax: DefaultConnectionMax}}
+	assert.Greater(t, c.ChannelMax(), ChannelsPerConnection*c.ConnectionMax)
+	assert.Equal(t, DefaultErlangPorts, c.ErlangPorts())
+	assert.Equal(t, DefaultErlangProcesses, c.ErlangProcesses())
+
+	c.MemoryLimit = "64GiB"
+	assert.Greater(t, c.ErlangProcesses(), processesPerChannel*c.ChannelMax())
+
+	c.MemoryLimit, c.ConnectionMax = "none", MaxConnections(MaxOpenFiles)
+	assert.Equal(t, MaxOpenFiles, c.ErlangPorts())
+	assert.Greater(t, c.ErlangProcesses(), processesPerConnection*c.ConnectionMax)
 }

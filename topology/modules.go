@@ -17,4 +17,7 @@ const (
 	// ModuleQuickShutdown prevents a shutdown from waiting for other nodes that are also shutting down. It
 	// takes no argument.
 	ModuleQuickShutdown = "quick_shutdown"
+	// ModuleChannelReserve keeps some of a node's channels for connections that have few. Its argument is
+	// [Cluster.ChannelMax].
+	ModuleChannelReserve = "channel_reserve"
 )

@@ -30,6 +30,8 @@ const (
 	FeaturePeerAddresses Feature = "peer address cache"
 	// FeatureQuickShutdown avoids a long wait when all nodes of a cluster are stopped together.
 	FeatureQuickShutdown Feature = "quick shutdown"
+	// FeatureChannelReserve stops a client that leaks channels before it has used up those of its node.
+	FeatureChannelReserve Feature = "channel reserve"
 	// FeatureFaults covers the faults that `warren verify` injects from inside a node.
 	FeatureFaults Feature = "fault injection"
 )
@@ -46,6 +48,7 @@ var consequences = map[Feature]string{
 	FeaturePromptElection: "failover takes as long as with RabbitMQ's own timers",
 	FeaturePeerAddresses:  "a name server that does not respond can delay the heartbeats between nodes",
 	FeatureQuickShutdown:  "stopping all nodes can take a minute",
+	FeatureChannelReserve: "a client that leaks channels can keep other clients from opening channels",
 	FeatureFaults:         "some faults of `warren verify` cannot be injected",
 }
 

@@ -120,6 +120,18 @@ func (s Series) ConnectionLimitKey() string {
 	return "connection_max"
 }
 
+// LimitsChannelsPerNode reports whether rabbitmq.conf accepts channel_max_per_node.
+func (s Series) LimitsChannelsPerNode() bool { return s.atLeast(3, 13) }
+
+// WALKeyPrefix returns the first word of the rabbitmq.conf keys that configure the write-ahead log of quorum
+// queues. RabbitMQ 4.3 still accepts the old keys, but does not apply them to quorum queues.
+func (s Series) WALKeyPrefix() string {
+	if s.atLeast(4, 3) {
+		return "quorum_queue"
+	}
+	return "raft"
+}
+
 // HasAnonymousLogin reports whether the series lets clients log in without a username by default. Setting
 // anonymous_login_user to none disables such logins.
 func (s Series) HasAnonymousLogin() bool { return s.atLeast(4, 0) }

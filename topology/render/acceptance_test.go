@@ -185,9 +185,13 @@ func effectiveSettingsQuery(c *topology.Cluster) string {
 		`element(1, rabbit_access_control:check_user_pass_login(<<"%s">>, base64:decode("%s"))), `+
 		`element(1, rabbit_access_control:check_user_pass_login(<<"%s">>, <<"%s">>)), `+
 		`whereis(prompt_election) =/= undefined, whereis(node_pulse) =/= undefined, `+
-		`maps:get(wal_max_size_bytes, ra_system:fetch(quorum_queues))}.`,
+		`maps:get(wal_max_size_bytes, ra_system:fetch(quorum_queues)), `+
+		`maps:get(wal_max_entries, ra_system:fetch(quorum_queues)), `+
+		`application:get_env(rabbit, channel_max_per_node, infinity), `+
+		`rabbit_registry:lookup_module(channel_interceptor, channel_reserve), `+
+		`erlang:system_info(port_limit) >= %d, erlang:system_info(process_limit) >= %d}.`,
 		c.Username, base64.StdEncoding.EncodeToString([]byte(sampleSecrets.AdminPassword)),
-		topology.AgentUsername, sampleSecrets.AgentPassword())
+		topology.AgentUsername, sampleSecrets.AgentPassword(), c.ErlangPorts(), c.ErlangProcesses())
 }
 
 // wantEffectiveSettings returns the expected result of effectiveSettingsQuery, without white space, which
@@ -207,11 +211,15 @@ func wantEffectiveSettings(c *topology.Cluster) string {
 	if c.Series.RefusesConnections() {
 		connections = fmt.Sprintf("{ok,%d}", c.ConnectionMax)
 	}
+	channels := "infinity"
+	if c.Series.LimitsChannelsPerNode() {
+		channels = strconv.Itoa(c.ChannelMax())
+	}
 	return fmt.Sprintf(`{%d,%s,{ok,%d},%s,%v,{ok,<<"balanced">>},true,{ok,[{node,<<"%s">>}]},`+
-		`[<<"%s">>,<<"%s">>],ok,ok,%t,true,%d}`,
+		`[<<"%s">>,<<"%s">>],ok,ok,%t,true,%d,%d,%s,{ok,channel_reserve},true,true}`,
 		ticktime, options, c.HeartbeatSeconds, connections, c.MemoryHighWatermark, c.Nodes[0].NodeName(),
 		c.Username, topology.AgentUsername, render.DetectionOf(c).PromptElection,
-		cmp.Or(c.WALSize(), topology.DefaultWALSize))
+		cmp.Or(c.WALSize(), topology.DefaultWALSize), c.WALEntries(), channels)
 }
 
 // dockerEngine is the Docker engine on which the tests run their containers.

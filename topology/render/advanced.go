@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"strconv"
 	"strings"
 
 	"warren/topology"
@@ -16,12 +17,10 @@ func AdvancedConfig(c *topology.Cluster, node topology.Node) string {
 		detection
 		// NodeName is the Erlang node name.
 		NodeName string
-		// WALSize is the size limit of the write-ahead log in bytes, or 0 for RabbitMQ's default.
-		WALSize int64
 		// Custom contains all of the operator's settings, by Erlang application. CustomOnly contains the subset
 		// for applications that Warren does not configure itself.
 		Custom, CustomOnly map[string]string
-	}{detectionOf(c), node.NodeName(), c.WALSize(), c.AdvancedConfig, customOnlySettings(c)})
+	}{detectionOf(c), node.NodeName(), c.AdvancedConfig, customOnlySettings(c)})
 }
 
 // customOnlySettings returns the operator's settings for the Erlang applications that Warren does not
@@ -42,6 +41,12 @@ func customOnlySettings(c *topology.Cluster) map[string]string {
 // configuration file.
 func ErlangArgs(c *topology.Cluster) string {
 	args := []string{topology.NoBusyWaitArgs}
+	if ports := c.ErlangPorts(); ports > topology.DefaultErlangPorts {
+		args = append(args, "+Q", strconv.Itoa(ports))
+	}
+	if processes := c.ErlangProcesses(); processes > topology.DefaultErlangProcesses {
+		args = append(args, "+P", strconv.Itoa(processes))
+	}
 	d := detectionOf(c)
 	if d.UserTimeout > 0 {
 		options := fmt.Sprintf("[{raw,%d,%d,<<%d:32/native>>}]",
@@ -85,6 +90,9 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	}
 	if selfTest.Check(topology.FeatureQuickShutdown) == nil {
 		modules[topology.ModuleQuickShutdown] = nil
+	}
+	if c.ChannelMax() > 0 && selfTest.Check(topology.FeatureChannelReserve) == nil {
+		modules[topology.ModuleChannelReserve] = c.ChannelMax()
 	}
 	// This module caches the addresses of the other nodes. A multi-host stack does not need it, because its
 	// containers have those addresses in their hosts files.

@@ -71,11 +71,12 @@ func TestNodesDoNotStartModulesThatFailedTheSelfTest(t *testing.T) {
 	// The JSON maps each of Warren's Erlang modules that a node starts to the module's argument. 15700 is the
 	// agent's port, topology.AgentPort.
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_repair": "/dev/shm/warren-inspection.json",
-		"node_pulse": 15700, "prompt_election": null,
+		"node_pulse": 15700, "prompt_election": null, "channel_reserve": 13341,
 		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"], "quick_shutdown": null}`,
 		render.ErlangModules(cluster, selfTest))
 	selfTest.Fail(topology.FeaturePromptElection, "a function is missing")
 	selfTest.Fail(topology.FeatureQuickShutdown, "a function is missing")
+	selfTest.Fail(topology.FeatureChannelReserve, "a function is missing")
 	selfTest.Fail(topology.FeaturePeerAddresses, "a function is missing")
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_repair": "/dev/shm/warren-inspection.json",
 		"node_pulse": 15700}`,

@@ -61,6 +61,7 @@ var variants = []struct {
 			"kernel": "{shell_history, disabled}", "rabbitmq_shovel": "{note, \"no shovels\"}",
 		},
 	}},
+	{"many-connections", topology.Config{MemoryLimit: "16GiB", ConnectionMax: 100_000}},
 	{"stock-detection", topology.Config{FailureDetection: topology.DetectStock}},
 	{"tls-required", topology.Config{TLS: topology.TLSRequired, TLSNames: []string{"rabbit.example.com"}}},
 	{"tls-optional", topology.Config{

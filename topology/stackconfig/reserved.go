@@ -48,12 +48,6 @@ var reservations = []reservation{
 		effect:       "overrides the memory limit of the node's container",
 		remedy:       "set warren:memoryLimit",
 	}, {
-		confKeys:     []string{"raft.wal_max_size_bytes", "quorum_queue.wal_max_size_bytes"},
-		advancedKeys: []string{"ra.wal_max_size_bytes", "rabbit.quorum_wal_max_size_bytes"},
-		effect: "determines how much memory the write-ahead log uses, a value that Warren derives from the " +
-			"memory limit",
-		remedy: "raise warren:memoryLimit",
-	}, {
 		confKeys:     []string{"disk_free_limit"},
 		advancedKeys: []string{"rabbit.disk_free_limit"},
 		effect:       "determines when a node blocks publishers",
@@ -173,6 +167,8 @@ var reservations = []reservation{
 // parameters that Warren does not depend on.
 var OverridableKeys = []string{
 	"queue_leader_locator", "queue_master_locator", "anonymous_login_user",
+	"raft.wal_max_size_bytes", "raft.wal_max_entries",
+	"quorum_queue.wal_max_size_bytes", "quorum_queue.wal_max_entries", "channel_max_per_node",
 	"log.file", "handshake_timeout", "ssl_handshake_timeout",
 	"tcp_listen_options.backlog", "tcp_listen_options.nodelay", "tcp_listen_options.keepalive",
 	"stream.advertised_host", "stream.advertised_port",

@@ -178,6 +178,12 @@ func Warnings(c *topology.Cluster) []string {
 		warn("warren:memoryHighWatermark is %v. Above %v, a node may run out of memory and be killed before it "+
 			"blocks publishers. Use a lower value", w, maxSafeWatermark)
 	}
+	// The default is exempt, because a small stack has not asked for that many connections.
+	if n := c.ConnectionMax; n > topology.DefaultConnectionMax && c.ChannelMax() > 0 &&
+		n*topology.ChannelsPerConnection > c.ChannelMax() {
+		warn("warren:connectionMax is %d, but with a warren:memoryLimit of %s, a node only has memory for %d "+
+			"channels, and for fewer connections. Raise warren:memoryLimit", n, c.MemoryLimit, c.ChannelMax())
+	}
 	if c.HeartbeatSeconds < minSafeHeartbeat {
 		warn("warren:heartbeatSeconds is %d. Values below %d can close healthy connections",
 			c.HeartbeatSeconds, minSafeHeartbeat)

@@ -40,6 +40,8 @@ var (
 	quietLoginsSource string
 	//go:embed quick_shutdown.erl
 	shutdownSource string
+	//go:embed channel_reserve.erl
+	reserveSource string
 	//go:embed warren_process.erl
 	processSource string
 	//go:embed warren_budget.erl
@@ -107,6 +109,7 @@ func residentModules() map[string]module {
 		topology.ModulePeerAddresses:  {topology.ModulePeerAddresses, addressesSource},
 		topology.ModuleQuietLogins:    {topology.ModuleQuietLogins, quietLoginsSource},
 		topology.ModuleQuickShutdown:  {topology.ModuleQuickShutdown, shutdownSource},
+		topology.ModuleChannelReserve: {topology.ModuleChannelReserve, reserveSource},
 	}
 }
 

@@ -37,6 +37,7 @@ func testedModules() []testedModule {
 		{resident[topology.ModulePromptElection], []topology.Feature{topology.FeaturePromptElection}},
 		{resident[topology.ModulePeerAddresses], []topology.Feature{topology.FeaturePeerAddresses}},
 		{resident[topology.ModuleQuickShutdown], []topology.Feature{topology.FeatureQuickShutdown}},
+		{resident[topology.ModuleChannelReserve], []topology.Feature{topology.FeatureChannelReserve}},
 		{Fault("", nil).module, []topology.Feature{topology.FeatureFaults}},
 		{BootSandbox().module, []topology.Feature{topology.FeatureBackup}},
 		{Replicas("", nil).module, []topology.Feature{topology.FeatureBackup}},

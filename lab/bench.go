@@ -35,8 +35,8 @@ func newBench() *cobra.Command {
 		Use:   "bench",
 		Short: "Measure throughput, outages and recovery, and compare them with baselines",
 		Long: "Measure throughput, outages and recovery, compared with stock settings and other clients.\n\n" +
-			"The throughput, outage, false-alarms and auto-repair/outage benchmarks need a running stack, and\n" +
-			"kill and partition its nodes. Never run them against a cluster in use.\n" +
+			"The throughput, outage, false-alarms, auto-repair/outage and sizing/fast-producer benchmarks need a\n" +
+			"running stack, and kill and partition its nodes. Never run them against a cluster in use.\n" +
 			"The command also deploys a temporary stack named bench, and deletes it afterwards.\n\n" +
 			"Stop other stacks and keep the machine idle during the run, because any other load affects the\n" +
 			"results. Each value is saved as soon as it has been measured.\n\n" +
@@ -65,7 +65,7 @@ func newBench() *cobra.Command {
 	flags.IntSliceVar(&f.Queues, "queues", []int{1, 1000}, "queue counts to measure in many-queues")
 	flags.StringSliceVar(&f.Faults, "fault", bench.ManyQueuesFaults, "faults to inject in many-queues")
 	flags.Float64Var(&f.Scale, "scale", 1,
-		"multiplier for the message, connection and queue counts in the sizing benchmarks")
+		"multiplier for the counts and durations in the sizing benchmarks")
 	flags.StringVar(&f.ReportDir, "report", "report", "directory to write the report to")
 	flags.BoolVar(&f.json, "json", false, "print the results as JSON")
 

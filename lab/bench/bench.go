@@ -35,7 +35,7 @@ type Options struct {
 	// ManyQueuesFaults that this benchmark injects.
 	Queues []int
 	Faults []string
-	// Scale multiplies the message, connection and queue counts of the sizing benchmarks.
+	// Scale multiplies the counts and durations of the sizing benchmarks.
 	Scale float64
 	// ReportDir is the directory in which the results are saved.
 	ReportDir string
@@ -46,7 +46,7 @@ type Options struct {
 func All(o Options) []Benchmark {
 	return slices.Concat(throughputBenchmarks(), outages(), []Benchmark{
 		falseAlarms(), autoRepairs(), repairCPU(), firstDeployment(), remoteHosts(), rollingDeployment(),
-		queueTypes(), manyQueues(o), recoveryTimes(o.Scale), statusCost(o.Scale),
+		queueTypes(), manyQueues(o), fastProducer(o.Scale), recoveryTimes(o.Scale), statusCost(o.Scale),
 	})
 }
 

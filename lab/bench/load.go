@@ -110,7 +110,7 @@ func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...l
 		// Pause this load until takeTurns gives it a turn.
 		meters[i].turnLock.Lock()
 	}
-	takeTurns(loadCtx, meters, b.LoadDuration)
+	takeTurns(loadCtx, meters, turnTime, b.LoadDuration)
 	results := make([]loadResult, len(loads))
 	var lookupErr error
 	for i, l := range loads {
@@ -151,8 +151,7 @@ func (l load) start(ctx context.Context, group *errgroup.Group, c *cluster.Clust
 // takeTurns lets each load run in turn, by unlocking its meter's turnLock, until each meter has been
 // counting for as long as total. All the locks must be held when takeTurns is called, and are held again
 // when it returns.
-func takeTurns(ctx context.Context, meters []*meter, total time.Duration) {
-	turn := turnTime
+func takeTurns(ctx context.Context, meters []*meter, turn, total time.Duration) {
 	if len(meters) == 1 {
 		turn = total
 	}

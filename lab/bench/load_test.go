@@ -42,7 +42,7 @@ func TestTakingTurnsCancelsOutBrokerSlowdown(t *testing.T) {
 				}
 			})
 		}
-		takeTurns(ctx, meters, total)
+		takeTurns(ctx, meters, turnTime, total)
 		stop()
 		producers.Wait()
 		assert.Equal(t, total, meters[0].countedTime)

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"os/exec"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -35,6 +37,27 @@ func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 		// the errors that they provoked stay in the log.
 		assert.Contains(t, []string{"leaders-unbalanced", "client-errors"}, d.Name, d.Summary)
 	}
+}
+
+// Each examination starts an Erlang VM in the node's container, so many at once would use up its memory.
+//
+//cluster:shared
+func TestExaminationsTakeTurns(t *testing.T) {
+	c := livetest.Open(t)
+	var running atomic.Int32
+	countExaminations := func(context.Context, *cluster.Cluster) ([]string, error) {
+		defer running.Add(-1)
+		assert.EqualValues(t, 1, running.Add(1))
+		return nil, wait.Sleep(t.Context(), time.Second)
+	}
+	var examinations sync.WaitGroup
+	for range 2 {
+		examinations.Go(func() {
+			_, err := doctor.Examine(t.Context(), c, countExaminations)
+			assert.NoError(t, err)
+		})
+	}
+	examinations.Wait()
 }
 
 // TestFaultsAreDiagnosed injects faults and checks that the doctor makes the expected diagnoses.

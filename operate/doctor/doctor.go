@@ -105,6 +105,12 @@ type FindLeftovers func(context.Context, *cluster.Cluster) ([]string, error)
 // because of a problem in the cluster becomes a finding.
 func Examine(ctx context.Context, c *cluster.Cluster, findLeftovers FindLeftovers) (Examination, error) {
 	e := Examination{Stack: c.Stack(), Network: c.Outputs().Network, EngineOptions: c.EngineOptions()}
+	release, err := awaitTurn(ctx, c)
+	if err != nil {
+		return e, fmt.Errorf("examining stack %q: %w", c.Stack(), err)
+	}
+	defer release()
+
 	var group errgroup.Group
 	group.Go(func() (err error) {
 		e.Status, err = observeSettled(ctx, c, observe.Full)

@@ -211,23 +211,17 @@ func tryClient(ctx context.Context, config *tls.Config, url string, l login, sen
 	if !sendsMessage {
 		return nil
 	}
-	queue, err := declareOwnQueue(channel)
+	// RabbitMQ deletes an exclusive queue with its connection. The dead-letter exchange does not exist, and
+	// keeps a policy from passing the message on to an application's queue.
+	queue, err := channel.QueueDeclare(clientName+"-"+rand.Text(), false, false, true, false,
+		amqp.Table{topology.QueueTypeArgument: topology.ClassicQueue, "x-dead-letter-exchange": clientName})
 	if err != nil {
 		return fail("declare a queue", err)
 	}
-	if err := sendToSelf(ctx, connection, channel, queue); err != nil {
+	if err := sendToSelf(ctx, connection, channel, queue.Name); err != nil {
 		return fail("publish and receive a message", err)
 	}
 	return nil
-}
-
-// declareOwnQueue declares a queue that RabbitMQ deletes with the channel's connection, and returns its name.
-func declareOwnQueue(channel *amqp.Channel) (string, error) {
-	// The dead-letter exchange does not exist, and keeps a policy from passing a message on to an application's
-	// queue.
-	queue, err := channel.QueueDeclare(clientName+"-"+rand.Text(), false, false, true, false,
-		amqp.Table{topology.QueueTypeArgument: topology.ClassicQueue, "x-dead-letter-exchange": clientName})
-	return queue.Name, err
 }
 
 // sendToSelf publishes a message to a queue, and waits until it has been delivered.

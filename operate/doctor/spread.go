@@ -7,9 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"warren/internal/rabbitmq"
 	"warren/operate/cluster"
-	"warren/topology"
 )
 
 // Spread describes how the load balancer distributed a set of test connections across the nodes.
@@ -32,7 +30,7 @@ type NodeSpread struct {
 const (
 	// connectionsPerNode is how many connections are opened for each node.
 	connectionsPerNode = 2
-	// spreadTimeout limits the time to open the connections and find their nodes.
+	// spreadTimeout limits the time to open the connections.
 	spreadTimeout = 20 * time.Second
 )
 
@@ -63,10 +61,8 @@ func measureSpread(ctx context.Context, c *cluster.Cluster) (*Spread, error) {
 		}
 		// All connections must stay open until they have been counted.
 		defer func() { _ = connection.CloseDeadline(time.Now().Add(cluster.RequestTimeout)) }()
-		node, err := nodeOf(ctx, c, connection)
-		if err != nil {
-			return nil, err
-		}
+		// Warren has each node put its Erlang name into the server properties.
+		node, _ := connection.Properties["node"].(string)
 		receivedByNode[node]++
 	}
 
@@ -91,27 +87,6 @@ func amqpSessions(servers []cluster.Server, name string) (open int, up bool) {
 		}
 	}
 	return open, up
-}
-
-// nodeOf returns the Erlang name of the node that a connection has reached. An exclusive queue always lives on
-// its connection's node, and is deleted with the connection. Listing the cluster's connections would cost more
-// with every client.
-func nodeOf(ctx context.Context, c *cluster.Cluster, connection *amqp.Connection) (string, error) {
-	// Closing the connection is the only way to interrupt amqp091-go.
-	defer context.AfterFunc(ctx, func() { _ = connection.CloseDeadline(time.Now()) })()
-	channel, err := connection.Channel()
-	if err != nil {
-		return "", fmt.Errorf("opening a channel: %w", err)
-	}
-	name, err := declareOwnQueue(channel)
-	if err != nil {
-		return "", fmt.Errorf("declaring a queue: %w", err)
-	}
-	queue, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (rabbitmq.Queue, error) {
-		return c.RabbitMQ().Queue(ctx, node.NodeName,
-			rabbitmq.QueueName{VHost: connection.Config.Vhost, Name: name})
-	})
-	return queue.Node, err
 }
 
 // dialFirstBalancer opens an AMQP connection through the first load balancer, which is the one whose

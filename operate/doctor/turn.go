@@ -32,9 +32,10 @@ func awaitTurn(ctx context.Context, c *cluster.Cluster) (release func(), err err
 			continue
 		}
 		release = func() { _ = lock.Close() }
-		context.AfterFunc(ctx, release)
+		stopWatching := context.AfterFunc(ctx, release)
 		_ = lock.SetReadDeadline(time.Now().Add(turnTimeout)) // If this fails, so does the read.
 		_, err = lock.Read(make([]byte, 1))
+		stopWatching()
 		if err == nil {
 			return release, nil
 		}

@@ -22,7 +22,7 @@ type health struct {
 	tracker     pulseTracker
 	inspections inspectionTracker
 	boot        bootTracker
-	// servingPeers is the latest result of [Agent.servingPeers], while this node is impaired.
+	// servingPeers contains the impairment of each other serving node, while this node is impaired.
 	servingPeers []peer.Impairment
 }
 

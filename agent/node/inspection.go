@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"warren/internal/peer"
+	"warren/internal/plan"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -33,6 +34,8 @@ type inspection struct {
 	Problems []problem `json:"problems"`
 	// Connections counts the node's client connections.
 	Connections int `json:"connections"`
+	// Peers lists the other nodes to which the node is connected.
+	Peers []plan.NodeName `json:"peers"`
 
 	// The agent adds the remaining fields.
 
@@ -142,13 +145,13 @@ func (t *inspectionTracker) current(now time.Time) inspection {
 	return t.last
 }
 
-// impairment returns the clients that the node cannot serve. A replica only counts once it is confirmed to
-// have stopped, because it is also missing for a moment while its queue is declared or deleted.
+// impairment returns the clients that the node cannot serve. A replica or a virtual host only counts
+// once it is confirmed to have stopped, because it is also missing for a moment while it is created or deleted.
 func (i inspection) impairment() peer.Impairment {
 	impairment := peer.Impairment{Limit: i.Limit, MetadataStopped: i.metadataStopped()}
 	for _, p := range i.Problems {
 		switch {
-		case p.Kind == peer.VHostStopped:
+		case p.Kind == peer.VHostStopped && p.confirmed():
 			impairment.StoppedVHosts++
 		case p.Kind == peer.ReplicaStopped && p.confirmed():
 			impairment.StoppedReplicas++
@@ -173,6 +176,7 @@ func (i inspection) hazards(diskErr error) peer.Hazards {
 	hazards := peer.Hazards{
 		WithoutData: i.WithoutData, CrashLooping: i.queues(problem.isCrashLooping), Starved: i.Starved,
 		RaftRestarting:      slices.ContainsFunc(i.Problems, func(p problem) bool { return p.Restarting }),
+		MetadataStopped:     slices.ContainsFunc(i.Problems, problem.isMetadataSystem),
 		OnlyMetadataStopped: slices.ContainsFunc(i.Problems, func(p problem) bool { return p.OnlyMetadata }),
 	}
 	if diskErr != nil {
@@ -195,7 +199,9 @@ func (a *Agent) followInspections(ctx context.Context) {
 
 		var peers []peer.Impairment
 		if a.healthState().Inspection.impairment() != (peer.Impairment{}) {
-			peers = a.servingPeers(ctx)
+			for _, node := range a.servingPeers(ctx) {
+				peers = append(peers, node.Impairment)
+			}
 		}
 		a.health.mu.Lock()
 		a.health.servingPeers = peers

@@ -92,19 +92,22 @@ func (a *Agent) members(ctx context.Context) ([]plan.NodeName, error) {
 	return slices.Compact(names), err
 }
 
-// servingPeers returns the impairment of each other seed that is serving clients.
-func (a *Agent) servingPeers(ctx context.Context) []peer.Impairment {
-	var impairments []peer.Impairment
-	for _, name := range a.desired.Names() {
+// servingPeers returns the reports of the other nodes that are serving clients. The agent's configuration
+// only lists the seeds, so it also asks the nodes to which its own node was last connected.
+func (a *Agent) servingPeers(ctx context.Context) []peer.Node {
+	names := append(a.desired.Names(), a.healthState().Inspection.Peers...)
+	slices.Sort(names)
+	var serving []peer.Node
+	for _, name := range slices.Compact(names) {
 		if name == a.desired.Self {
 			continue
 		}
 		status, err := a.peers.Status(ctx, name.Host())
 		if err == nil && status.Node != nil && status.Node.Serving {
-			impairments = append(impairments, status.Node.Impairment)
+			serving = append(serving, *status.Node)
 		}
 	}
-	return impairments
+	return serving
 }
 
 // allStopping reports whether every other node has reported that it is stopping too, as happens when a

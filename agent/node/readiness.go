@@ -2,7 +2,6 @@ package node
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -103,37 +102,39 @@ func (s healthState) serving() bool {
 	return s.Inspection.State == appRunning && !s.Inspection.Expired && ownReadiness(s).State == stateReady
 }
 
-// readinessOf decides whether a node should get clients. An impaired node gets no new clients while another
-// node is less impaired. The least impaired nodes therefore always stay in service, even if all nodes share a
-// problem.
+// readinessOf decides whether a node should get clients.
+//
+// A node that can serve no new client at all is avoided while any other node can. A stopped replica or virtual
+// host only affects its own clients, so it must not concentrate all others on a few nodes. Its node is only
+// avoided while a majority of the members is unimpaired, and therefore stays in service.
 func readinessOf(s healthState) readiness {
 	own := ownReadiness(s)
-	impairment := s.Inspection.impairment()
-	isBetter := func(other peer.Impairment) bool { return compareImpairments(other, impairment) < 0 }
-	switch {
-	case own.State != stateReady || !slices.ContainsFunc(s.ServingPeers, isBetter):
+	if own.State != stateReady {
 		return own
-	case impairment.Limit != "":
-		return readiness{stateDrain, "the node has reached a limit: " + impairment.Limit}
-	case impairment.MetadataStopped:
-		return readiness{stateDrain, "the metadata store has stopped on the node"}
-	case impairment.StoppedVHosts > 0:
-		return readiness{stateDrain, "a virtual host has stopped on the node"}
-	default:
-		return readiness{stateDrain, "a replica has stopped on the node"}
 	}
-}
-
-// compareImpairments orders impairments from the mildest to the worst. A stopped replica affects the
-// consumers of one queue, a stopped virtual host affects more clients, and the rest affects all new clients.
-func compareImpairments(a, b peer.Impairment) int {
-	severity := func(i peer.Impairment) []int {
-		if i.Limit != "" || i.MetadataStopped {
-			return []int{math.MaxInt}
+	usablePeers, unimpairedPeers := 0, 0
+	for _, other := range s.ServingPeers {
+		if !other.AffectsAllClients() {
+			usablePeers++
 		}
-		return []int{i.StoppedVHosts, i.StoppedReplicas}
+		if other == (peer.Impairment{}) {
+			unimpairedPeers++
+		}
 	}
-	return slices.Compare(severity(a), severity(b))
+	majorityUnimpaired := s.Pulse != nil && s.Pulse.Members > 0 && 2*unimpairedPeers > s.Pulse.Members
+
+	switch impairment := s.Inspection.impairment(); {
+	case impairment.Limit != "" && usablePeers > 0:
+		return readiness{stateDrain, "the node has reached a limit: " + impairment.Limit}
+	case impairment.MetadataStopped && usablePeers > 0:
+		return readiness{stateDrain, "the metadata store has stopped on the node"}
+	case impairment.StoppedVHosts > 0 && majorityUnimpaired:
+		return readiness{stateDrain, "a virtual host has stopped on the node"}
+	case impairment.StoppedReplicas > 0 && majorityUnimpaired:
+		return readiness{stateDrain, "a replica has stopped on the node"}
+	default:
+		return own
+	}
 }
 
 // ownReadiness decides whether a node should get clients, regardless of the other nodes. A node is only taken

@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"time"
 
@@ -18,6 +19,9 @@ const (
 	repairWindow = time.Hour
 	// firstBackoff is the pause after the first repair of a problem. It doubles with each further repair.
 	firstBackoff = 5 * time.Second
+	// maxRebuilds is the number of replicas that are rebuilt in one round of repairs. They take a few seconds,
+	// so a node that lacks thousands of replicas still attends to its other problems.
+	maxRebuilds = 50
 )
 
 // requiredSightings is the number of consecutive observations that confirm each kind of problem. The agent
@@ -43,6 +47,11 @@ type problem struct {
 	ID string `json:"id"`
 	// NoData is true for a replica whose files are missing.
 	NoData bool `json:"noData"`
+	// Rebuild is true if the repair removes the replica from its queue and adds it again, or finishes doing so.
+	// Postponed is the reason why that is not possible at present. Unlike an obstacle, it can change without
+	// casting doubt on the problem.
+	Rebuild   bool   `json:"rebuild"`
+	Postponed string `json:"postponed"`
 	// Process is set for a replica that is reading its log. It changes when Ra restarts the replica after a
 	// crash, and only such a change counts as a sighting.
 	Process string `json:"process"`
@@ -73,6 +82,11 @@ func exhaustsBudget(attempts int) bool { return attempts >= repairBudget }
 // needsNodeRestart reports whether the repair is a restart of the whole node.
 func (p problem) needsNodeRestart() bool { return p.Kind == peer.RaftSystemStopped || p.isHang() }
 
+// isMetadataSystem reports whether the Raft system that contains the metadata store has stopped.
+func (p problem) isMetadataSystem() bool {
+	return p.Kind == peer.RaftSystemStopped && p.Name == "coordination"
+}
+
 // isHang reports whether the problem is inferred from a lack of activity.
 func (p problem) isHang() bool { return p.Kind == peer.VMFrozen || p.Kind == peer.BootStalled }
 
@@ -91,9 +105,6 @@ type situation struct {
 	InMinority bool
 	// Starved is true if the Erlang VM has run out of a resource, so that a repair inside it would fail.
 	Starved bool
-	// LacksData is true if the node has no data for one of its replicas. A boot turns that replica into an
-	// empty voter, which is only harmless while the queue has a leader.
-	LacksData bool
 
 	// The remaining fields are expensive to observe, so they are only set when a repair would otherwise be due.
 
@@ -101,9 +112,12 @@ type situation struct {
 	DiskError error
 	// NoPeerServes is true if no other node is known to be serving clients.
 	NoPeerServes bool
-	// RestartError is set if a restart of the node would drop messages, or turned out to be unnecessary.
+	// RestartError is set if a restart of the node could lose messages, or turned out to be unnecessary.
 	RestartError error
 }
+
+// lengthLimitError is a RestartError that an operator can overrule. See [peer.Problem.OverLimit].
+type lengthLimitError struct{ error }
 
 // repairPlan is the decision about a node's problems.
 type repairPlan struct {
@@ -116,6 +130,7 @@ type repairPlan struct {
 // planRepairs decides which problems to repair now.
 func planRepairs(s situation) repairPlan {
 	var plan repairPlan
+	rebuilds := 0
 	for _, p := range s.Problems {
 		if !p.confirmed() {
 			continue
@@ -127,10 +142,17 @@ func planRepairs(s situation) repairPlan {
 		}
 		p.Exhausted = exhaustsBudget(p.Attempts)
 		p.Obstacle = s.obstacleTo(p)
-		plan.Problems = append(plan.Problems, p)
-		if p.Obstacle == "" && backoffHasPassed(attempts, s.Now) {
-			plan.Due = append(plan.Due, p)
+		if limitErr, ok := errors.AsType[lengthLimitError](s.RestartError); ok {
+			p.OverLimit = p.Obstacle == limitErr.Error()
 		}
+		plan.Problems = append(plan.Problems, p)
+		if p.Obstacle != "" || !backoffHasPassed(attempts, s.Now) || p.Rebuild && rebuilds == maxRebuilds {
+			continue
+		}
+		if p.Rebuild {
+			rebuilds++
+		}
+		plan.Due = append(plan.Due, p)
 	}
 	return plan
 }
@@ -152,12 +174,12 @@ func (s situation) obstacleTo(p problem) string {
 		return "the node is not connected to a majority of the cluster"
 	case s.Starved && !p.needsNodeRestart():
 		return "the node has run out of file descriptors, Erlang processes or Erlang ports"
+	case p.Postponed != "":
+		return p.Postponed
 	case s.DiskError != nil:
 		return s.DiskError.Error()
 	case s.NoPeerServes && p.isHang():
 		return peer.ObstacleNoPeerServes
-	case s.LacksData && p.needsNodeRestart():
-		return "the node has no data for one of its replicas, so `warren up` must check whether a restart is safe"
 	case s.RestartError != nil && p.needsNodeRestart():
 		return s.RestartError.Error()
 	default:

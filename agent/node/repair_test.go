@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -32,7 +34,6 @@ func TestWhichProblemsAreRepaired(t *testing.T) {
 		"an unsafe restart": {situation{RestartError: errors.New("over the limit")}, inNode},
 		"no serving peer":   {situation{NoPeerServes: true}, append(inNode, peer.RaftSystemStopped)},
 		"no descriptors":    {situation{Starved: true}, nodeRestarts},
-		"an empty voter":    {situation{LacksData: true}, inNode},
 		"in a minority":     {situation{InMinority: true}, nodeRestarts},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -160,21 +161,66 @@ func TestASlowVMIsNotFrozen(t *testing.T) {
 	}
 }
 
-func TestTheLeastImpairedNodesStayInService(t *testing.T) {
-	mildestFirst := []inspection{
-		{},
-		{Problems: []problem{confirmedProblem(peer.ReplicaStopped)}},
-		{Problems: []problem{confirmedProblem(peer.ReplicaStopped), confirmedProblem(peer.ReplicaStopped)}},
-		{Problems: []problem{confirmedProblem(peer.VHostStopped)}},
-		{Limit: "connection_max"},
+func TestImpairedNodesAreOnlyAvoidedIfEnoughNodesRemain(t *testing.T) {
+	conditions := map[rune]inspection{
+		'-': {},
+		'r': {Problems: []problem{confirmedProblem(peer.ReplicaStopped)}},
+		'v': {Problems: []problem{confirmedProblem(peer.VHostStopped)}},
+		'L': {Limit: "connection_max"},
+		'b': {Problems: []problem{{Problem: peer.Problem{Kind: peer.VHostStopped}, Sightings: 1}}},
 	}
-	for i, own := range mildestFirst {
-		assert.Equal(t, stateReady, readinessOf(healthState{Inspection: own}).State, "no other node is serving")
-		for j, other := range mildestFirst {
-			got := readinessOf(healthState{Inspection: own, ServingPeers: []peer.Impairment{other.impairment()}})
-			assert.Equal(t, j < i, got.State == stateDrain, "%d beside %d", i, j)
+	// A node is healthy (-), is down (x), has reached a limit (L), or has a stopped replica (r), a stopped
+	// virtual host (v) or a virtual host that is being created (b). The result marks the avoided nodes with A.
+	for cluster, want := range map[string]string{
+		"---": "...", "b--": "...", "r--": "A..", "v--": "A..", "rr-": "...", "rv-": "...", "vvv": "...",
+		"r-x": "...", "L--": "A..", "LL-": "AA.", "LLL": "...", "Lr-": "A..", "Lrx": "A..",
+		"---rv": "...AA", "--rrv": ".....", "r-x-r": ".....",
+	} {
+		got := ""
+		for i, own := range cluster {
+			health := healthState{Inspection: conditions[own], Pulse: &pulseReport{Members: len(cluster)}}
+			for j, other := range cluster {
+				if j != i && other != 'x' {
+					health.ServingPeers = append(health.ServingPeers, conditions[other].impairment())
+				}
+			}
+			if readinessOf(health).State == stateDrain {
+				got += "A"
+			} else {
+				got += "."
+			}
 		}
+		assert.Equal(t, want, got, cluster)
 	}
+}
+
+func TestRebuildsDoNotHoldUpOtherRepairs(t *testing.T) {
+	var problems []problem
+	for i := range 1000 {
+		p := confirmedProblem(peer.ReplicaStopped)
+		p.ID, p.NoData, p.Rebuild = strconv.Itoa(i), true, true
+		if i < 500 {
+			p.Postponed = "no majority"
+		}
+		problems = append(problems, p)
+	}
+	problems = append(problems, confirmedProblem(peer.VHostStopped), confirmedProblem(peer.VMFrozen))
+
+	plan := planRepairs(situation{Problems: problems})
+
+	assert.Equal(t, "no majority", plan.Problems[0].Obstacle)
+	assert.Equal(t, slices.Concat(problems[500:500+maxRebuilds], problems[1000:]), plan.Due)
+}
+
+func TestOnlyALengthLimitCanBeOverruled(t *testing.T) {
+	problems := []problem{confirmedProblem(peer.RaftSystemStopped)}
+	overLimit := func(s situation) bool {
+		s.Problems = problems
+		return planRepairs(s).Problems[0].OverLimit
+	}
+	assert.True(t, overLimit(situation{RestartError: lengthLimitError{assert.AnError}}))
+	assert.False(t, overLimit(situation{RestartError: assert.AnError}))
+	assert.False(t, overLimit(situation{RestartError: lengthLimitError{assert.AnError}, Disabled: true}))
 }
 
 func TestHazardsOutlastAGapInTheInspections(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"warren/internal/atomicfile"
 	"warren/internal/observe"
 	"warren/internal/peer"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 	"warren/topology"
@@ -27,6 +28,8 @@ const (
 	// recheckInterval is the additional pause after a restart of the node has turned out to be unsafe or
 	// unnecessary. Finding that out takes a second of CPU time.
 	recheckInterval = 20 * time.Second
+	// observeTimeout limits the observation of the cluster before a restart. A node that hangs slows it down.
+	observeTimeout = 2 * time.Minute
 	// brokenShutdownTimeout is how long a node without its Raft system may take to shut down before it is
 	// killed. Its connections wait for queues that no longer exist.
 	brokenShutdownTimeout = 20 * time.Second
@@ -125,7 +128,6 @@ func (s *supervisor) observe(current *situation) {
 		health.Inspection.State == appStopped
 	current.InMinority = health.Pulse != nil && health.Pulse.inMinority()
 	current.Starved = health.Inspection.Starved
-	current.LacksData = len(health.Inspection.WithoutData) > 0
 	current.Problems = append(slices.Clone(health.Inspection.Problems),
 		problem{Problem: peer.Problem{Kind: peer.VMFrozen}, Sightings: health.FrozenProbes})
 	if s.isBooting() {
@@ -142,7 +144,8 @@ func (s *supervisor) checkSafety(ctx context.Context, current *situation, due []
 		return
 	}
 	p := due[i]
-	current.NoPeerServes = len(s.servingPeers(ctx)) == 0
+	peers := s.servingPeers(ctx)
+	current.NoPeerServes = len(peers) == 0
 	if current.obstacleTo(p) != "" {
 		return
 	}
@@ -154,9 +157,27 @@ func (s *supervisor) checkSafety(ctx context.Context, current *situation, due []
 		current.RestartError = errors.New("the Erlang VM still responds to commands")
 	case p.Kind == peer.BootStalled && !standsStill(s.healthState().Boot.last, sample):
 		current.RestartError = errors.New("the boot has made progress")
-	case p.Kind == peer.RaftSystemStopped:
-		current.RestartError = s.checkLengthLimits(ctx, p)
+	case !s.emptyVotersHarmless(ctx):
+		current.RestartError = errors.New("the node has no data for a replica whose queue has no leader, and a " +
+			"restart would let that replica vote. `warren up` explains how to save the queue")
+	case p.isHang():
+		current.RestartError = s.checkLengthLimits(ctx, p, peers[0].Name)
+	default:
+		current.RestartError = s.checkLengthLimits(ctx, p, string(s.desired.Self))
 	}
+}
+
+// emptyVotersHarmless reports whether the node can boot although it may lack the data of some replicas. A
+// boot starts those as empty voters, so the agent follows the same rule as a deployment.
+func (s *supervisor) emptyVotersHarmless(ctx context.Context) bool {
+	if len(s.healthState().Inspection.WithoutData) == 0 {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
+	defer cancel()
+	state := observe.New(s.rabbit, statusReader{s.Agent}, s.desired.Names()).Observe(ctx)
+	harmless := plan.Condition{Predicate: plan.EmptyVotersHarmless, Node: s.desired.Self}
+	return ctx.Err() == nil && plan.NewEvaluator(state, s.desired).Holds(harmless)
 }
 
 // publishDiskError puts the result of checkDisk into the agent's status, so that a deployment follows the
@@ -191,19 +212,18 @@ func (s *supervisor) checkDisk() error {
 	return os.Remove(testFile)
 }
 
-// metadataRaftSystem is the Raft system that contains the metadata store.
-const metadataRaftSystem = "coordination"
-
-// checkLengthLimits returns an error if a restart would make a classic queue drop messages that could still
-// be consumed. Without the metadata store, the node's queues can be neither listed nor consumed, so a person
-// could only restart the node too.
-func (s *supervisor) checkLengthLimits(ctx context.Context, p problem) error {
-	err := observe.CheckLengthLimits(ctx, s.rabbit.Evaluator(string(s.desired.Self)))
-	if errors.Is(err, observe.ErrLimitsUnchecked) && p.Name == metadataRaftSystem {
-		s.log.Warn("cannot check the length limits of classic queues without the metadata store", "error", err)
-		return nil
+// checkLengthLimits returns an error if the repair of a problem must wait for a classic queue that is over its
+// length limit. It logs the queues whose loss is unavoidable. source is the node that is queried.
+func (s *supervisor) checkLengthLimits(ctx context.Context, p problem, source string) error {
+	err := observe.CheckLengthLimits(ctx, observe.Restart{
+		Node: s.desired.Self, Evaluate: s.rabbit.Evaluator(source),
+		AlreadyStopped: p.Kind != peer.RaftSystemStopped, Unresponsive: p.isMetadataSystem(),
+		Warn: func(line string) { s.log.Warn("messages may be dropped", "kind", p.Kind, "detail", line) },
+	})
+	if err != nil {
+		return lengthLimitError{err}
 	}
-	return err
+	return nil
 }
 
 // recordAttempts adds repairs to the history, the metrics and the log.
@@ -222,6 +242,11 @@ func (s *supervisor) recordAttempts(due []problem) error {
 
 // repair makes the repairs that take place inside the running node.
 func (s *supervisor) repair(ctx context.Context, due []problem) {
+	if i := slices.IndexFunc(due, func(p problem) bool { return p.Kind == peer.VHostStopped }); i >= 0 {
+		if err := s.checkLengthLimits(ctx, due[i], string(s.desired.Self)); err != nil {
+			return // The queues have already stopped, so this only happens if ctx is done.
+		}
+	}
 	var failed []struct {
 		problem
 		Error string `json:"error"`
@@ -276,6 +301,9 @@ func (s *supervisor) problemLog(p problem) *slog.Logger {
 	}
 	if p.Name != "" {
 		log = log.With("name", p.Name)
+	}
+	if p.Rebuild {
+		log = log.With("rebuild", true)
 	}
 	return log
 }

@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -95,22 +94,28 @@ func (h *restartHistory) annotate(began time.Time, state plan.State) plan.State 
 	return state
 }
 
-// limitGuard wraps the actor of a job. It fails the job instead of restarting a node without a Raft system
-// whose classic queues would drop messages.
+// limitGuard wraps the actor of a job. It calls [observe.CheckLengthLimits] before a repair restarts classic
+// queues, and fails the job if the repair would have to wait.
 type limitGuard struct {
 	Actor
-	evaluator func(node string) erlang.Evaluator
-	log       *slog.Logger
-	failJob   context.CancelCauseFunc
+	evaluator     func(node string) erlang.Evaluator
+	dropOverLimit bool
+	log           *slog.Logger
+	failJob       context.CancelCauseFunc
 }
 
 // Do implements [Actor].
 func (g limitGuard) Do(ctx context.Context, action plan.Action, state plan.State) error {
-	if node, _ := state.Node(action.Node); action.Verb == plan.RestartNode && node.QueuesStopped {
-		err := observe.CheckLengthLimits(ctx, g.evaluator(string(node.Name)))
-		if errors.Is(err, observe.ErrLimitsUnchecked) {
-			g.log.Warn(observe.UncheckedLimitsWarning(node.Name.Host()), "error", err)
-		} else if err != nil {
+	node, _ := state.Node(action.Node)
+	restartsNode := action.Verb == plan.RestartNode && node.QueuesStopped
+	restartsVHosts := action.Verb == plan.RestartProcesses && len(node.StoppedServices) > 0
+	if restartsNode || restartsVHosts {
+		err := observe.CheckLengthLimits(ctx, observe.Restart{
+			Node: node.Name, Evaluate: g.evaluator(string(node.Name)), AlreadyStopped: restartsVHosts,
+			Unresponsive: node.Unresponsive(), DropOverLimit: g.dropOverLimit,
+			Warn: func(line string) { g.log.Warn(line) },
+		})
+		if err != nil {
 			err = fmt.Errorf("%s was not restarted: %w", node.Name.Host(), err)
 			g.failJob(err)
 			return err

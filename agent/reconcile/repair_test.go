@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -43,16 +44,35 @@ func TestOnlyCompletedRestartsJustifyARebuild(t *testing.T) {
 	}
 }
 
-func TestAQueueOverItsLimitPreventsTheRestartOfANode(t *testing.T) {
+func TestAQueueOverItsLimitFailsAJobOrIsNamed(t *testing.T) {
 	evaluator := func(string) erlang.Evaluator {
 		return func(context.Context, string) (string, error) {
 			return "warren-answer:" + base64.StdEncoding.EncodeToString([]byte(`{"result":[{"name":"full"}]}`)), nil
 		}
 	}
-	ctx, fail := context.WithCancelCause(t.Context())
-	guard := limitGuard{fixedActor{}, evaluator, slog.New(slog.DiscardHandler), fail}
-	state := plan.State{Nodes: []plan.Node{{Name: "rabbit@rabbit1", QueuesStopped: true}}}
+	state := plan.State{Nodes: []plan.Node{
+		{Name: "rabbit@rabbit1", QueuesStopped: true, StoppedServices: []string{"a virtual host"}},
+	}}
+	for _, test := range []struct {
+		verb                    plan.Verb
+		dropOverLimit, wantFail bool
+	}{
+		{verb: plan.RestartNode, wantFail: true},
+		{verb: plan.RestartNode, dropOverLimit: true},
+		{verb: plan.RestartProcesses},
+	} {
+		var log strings.Builder
+		ctx, fail := context.WithCancelCause(t.Context())
+		guard := limitGuard{fixedActor{}, evaluator, test.dropOverLimit, slog.New(slog.NewTextHandler(&log, nil)), fail}
 
-	require.Error(t, guard.Do(ctx, plan.Action{Verb: plan.RestartNode, Node: "rabbit@rabbit1"}, state))
-	assert.ErrorContains(t, context.Cause(ctx), `"full"`)
+		err := guard.Do(ctx, plan.Action{Verb: test.verb, Node: "rabbit@rabbit1"}, state)
+
+		if test.wantFail {
+			require.Error(t, err)
+			assert.ErrorContains(t, context.Cause(ctx), `"full"`)
+		} else {
+			require.NoError(t, err)
+			assert.Contains(t, log.String(), "full", "the log must name the queue")
+		}
+	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"warren/internal/observe"
 	"warren/internal/progress"
 	"warren/operate/cluster"
 	"warren/operate/maintenance"
@@ -26,7 +27,7 @@ func nodeOrAll(all *bool) cobra.PositionalArgs {
 }
 
 func newStop(opts *options) *cobra.Command {
-	var all, yes bool
+	var all, yes, dropOverLimit bool
 	var silence time.Duration
 	cmd := &cobra.Command{
 		Use:   "stop NODE | --all",
@@ -51,7 +52,8 @@ persistent messages in durable queues are kept.`,
 				return err
 			}
 			stopped, err := stopNodes(cmd, c, args, maintenance.StopOptions{
-				Silence: silence, Confirm: func(question string) error { return confirm(cmd, yes, question) },
+				Silence: silence, DropOverLimit: dropOverLimit,
+				Confirm: func(question string) error { return confirm(cmd, yes, question) },
 			})
 			if err != nil {
 				return err
@@ -74,8 +76,15 @@ persistent messages in durable queues are kept.`,
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "stop all nodes")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation before making queues unavailable")
+	addDropOverLimitFlag(cmd, &dropOverLimit)
 	cmd.Flags().DurationVar(&silence, "silence", 4*time.Hour, "maximum time to silence the alerts for")
 	return cmd
+}
+
+// addDropOverLimitFlag adds the flag that overrules [observe.CheckLengthLimits] to a command that restarts nodes.
+func addDropOverLimitFlag(cmd *cobra.Command, value *bool) {
+	cmd.Flags().BoolVar(value, observe.DropOverLimitFlag, false,
+		"restart a node even if its classic queues then drop the messages over their length limit")
 }
 
 // stopNodes stops the node named in args, or all nodes if args is empty.

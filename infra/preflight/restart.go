@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 
 	"warren/internal/engine"
 	"warren/internal/observe"
@@ -21,6 +22,9 @@ func (s *LiveState) CheckReplace(cluster *topology.Cluster, n topology.Node) err
 	return err
 }
 
+// DropsOverLimit reports whether the operator has set [topology.DropOverLimitVariable] for this deployment.
+func DropsOverLimit() bool { return os.Getenv(topology.DropOverLimitVariable) == "1" }
+
 // AwaitSafeToStop waits until the cluster can do without the node n. It is called immediately before the
 // node's container is stopped, because a rolling restart takes minutes, and another node or replica may
 // have failed since the rolling restart began.
@@ -34,6 +38,7 @@ func (s *LiveState) AwaitSafeToStop(
 ) error {
 	desired := Desired(cluster, "", "")
 	s.addHostChanges(cluster, &desired)
+	desired.DropOverLimit = DropsOverLimit()
 	cameUp := false
 	self := plan.NodeName(n.NodeName())
 	err := observe.Turn{
@@ -60,7 +65,7 @@ func (s *LiveState) AwaitSafeToStop(
 			"run `pulumi up` again; it resumes from here", n.Name, notSafe)
 	}
 	if overLimit, ok := errors.AsType[observe.OverLimitError](err); ok {
-		return fmt.Errorf("%s was not restarted: %w. Then run `pulumi up` again; it resumes from here", n.Name,
+		return fmt.Errorf("%s was not restarted: %w. The next deployment resumes from here", n.Name,
 			overLimit)
 	}
 	return err

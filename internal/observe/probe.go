@@ -113,6 +113,7 @@ func addProblems(n *plan.Node, report *peer.Node) {
 func addHazards(n *plan.Node, hazards peer.Hazards) {
 	n.DiskError, n.Starved = hazards.DiskError, hazards.Starved
 	n.RaftRestarting, n.OnlyMetadataStopped = hazards.RaftRestarting, hazards.OnlyMetadataStopped
+	n.MetadataStopped = hazards.MetadataStopped
 	for _, q := range hazards.WithoutData {
 		n.WithoutData = append(n.WithoutData, plan.QueueID(q))
 	}

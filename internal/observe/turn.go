@@ -18,9 +18,6 @@ import (
 // unmet conditions changes to one that has not been seen before.
 const turnStallTimeout = 2 * time.Minute
 
-// lengthCheckTimeout limits a single query for the queues that are over their length limit.
-const lengthCheckTimeout = time.Minute
-
 // Turn describes a wait for a node's turn to stop, which comes when the cluster can safely do without the
 // node. Rolling restarts, backups and maintenance all use it.
 type Turn struct {
@@ -40,7 +37,7 @@ type Turn struct {
 	// Ready checks additional conditions once the action's preconditions hold, and returns an error if the
 	// wait must continue. It may be nil.
 	Ready func(context.Context, plan.State) error
-	// Warn is called if the node is allowed to stop although its length limits could not be checked.
+	// Warn is called if the node is allowed to stop although its classic queues may drop messages.
 	Warn progress.Func
 }
 
@@ -58,18 +55,6 @@ func (e NotSafeError) Error() string {
 		texts[i] = condition.String()
 	}
 	return "that is not safe until " + strings.Join(texts, " and ")
-}
-
-// OverLimitError lists the classic queues that would drop messages if their node restarted, although their
-// overflow mode is reject-publish. A queue can exceed its length limit if it has unacknowledged messages, or
-// if the limit was set when the queue was already longer.
-type OverLimitError []plan.QueueID
-
-func (e OverLimitError) Error() string {
-	return "when its node restarts, a classic queue drops the messages over its length limit, even with " +
-		"reject-publish. These queues are over their limit: " + plan.QueueList(e) + ". Pause their publishers " +
-		"until the ready and unacknowledged messages together fit within the limit. If the limit comes from a " +
-		"policy, you can raise it with `warren declare` or `rabbitmqctl set_policy` instead"
 }
 
 // RefusedError means that a node must not be restarted, and that waiting will not change that.
@@ -142,39 +127,12 @@ func (t Turn) checkLengthLimits(ctx context.Context, state plan.State) error {
 	if !mayBeRunning || state.QueuesKnown && !hasClassicQueue {
 		return nil
 	}
-	err := CheckLengthLimits(ctx, t.Evaluate)
+	err := CheckLengthLimits(ctx, Restart{
+		Node: t.Node, Evaluate: t.Evaluate, Unresponsive: node.Unresponsive(),
+		DropOverLimit: t.Desired.DropOverLimit, Warn: t.Warn,
+	})
 	if queues, ok := errors.AsType[OverLimitError](err); ok {
 		return wait.AtStage(len(queues), err)
 	}
-	if err != nil && (!node.Running() || node.QueuesStopped) {
-		// The node does not work, and has not responded to this query either. Only a restart can repair it.
-		t.Warn.Printf("%s", UncheckedLimitsWarning(t.Node.Host()))
-		return ctx.Err()
-	}
 	return err
-}
-
-// ErrLimitsUnchecked means that a node has not answered the query of [CheckLengthLimits].
-var ErrLimitsUnchecked = errors.New("the length limits of classic queues cannot be checked")
-
-// CheckLengthLimits returns an [OverLimitError] if classic queues would drop messages when a node restarts.
-// Any other error wraps [ErrLimitsUnchecked]. evaluate evaluates Erlang code on that node.
-func CheckLengthLimits(ctx context.Context, evaluate erlang.Evaluator) error {
-	var queues []plan.QueueID
-	err := wait.WithTimeout(ctx, lengthCheckTimeout, func(ctx context.Context) error {
-		return erlang.Node("queues_over_limit", nil).Run(ctx, evaluate, &queues)
-	})
-	if err != nil {
-		return fmt.Errorf("%w: %w", ErrLimitsUnchecked, err)
-	}
-	if len(queues) > 0 {
-		return OverLimitError(queues)
-	}
-	return nil
-}
-
-// UncheckedLimitsWarning returns the warning for a node that is stopped in spite of [ErrLimitsUnchecked].
-func UncheckedLimitsWarning(node string) string {
-	return "The classic queues on " + node + " could not be checked, because the node does not respond. A " +
-		"queue that is over its length limit will drop its oldest messages when the node starts."
 }

@@ -6,7 +6,7 @@ type ProblemKind string
 // These are the kinds of problems. The last three are repaired by restarting the node.
 const (
 	// ReplicaStopped means that a replica of a quorum queue, of the metadata store or of the stream
-	// coordinator is not running.
+	// coordinator is not running. A replica that has data is restarted, and a replica without data is rebuilt.
 	ReplicaStopped ProblemKind = "replica-stopped"
 	// VHostStopped means that a virtual host is not running on the node, which therefore refuses its clients.
 	VHostStopped ProblemKind = "vhost-stopped"
@@ -55,6 +55,9 @@ type Problem struct {
 	Obstacle string `json:"obstacle,omitempty"`
 	// Exhausted is true if the obstacle is that the attempts have used up the repair budget.
 	Exhausted bool `json:"exhausted,omitempty"`
+	// OverLimit is true if the obstacle is that a classic queue may drop the messages over its length limit,
+	// which an operator can accept.
+	OverLimit bool `json:"overLimit,omitempty"`
 }
 
 // Impairment describes the clients that a running node cannot serve. The zero value means that there are
@@ -71,6 +74,9 @@ type Impairment struct {
 	StoppedReplicas int `json:"stoppedReplicas,omitempty"`
 }
 
+// AffectsAllClients reports whether the node can serve no new client, whichever queues that client uses.
+func (i Impairment) AffectsAllClients() bool { return i.Limit != "" || i.MetadataStopped }
+
 // Hazards contains the facts that decide whether it is safe to restart a node or to rebuild its replicas.
 // Unlike the list of problems, it is complete, and does not depend on warren:autoRepair.
 type Hazards struct {
@@ -85,6 +91,8 @@ type Hazards struct {
 	Starved bool `json:"starved,omitempty"`
 	// RaftRestarting is true while RabbitMQ itself is restarting a stopped Raft system.
 	RaftRestarting bool `json:"raftRestarting,omitempty"`
+	// MetadataStopped is true if the Raft system of the metadata store has stopped.
+	MetadataStopped bool `json:"metadataStopped,omitempty"`
 	// OnlyMetadataStopped is true if a Raft system has stopped, but the node's quorum queues are still running.
 	OnlyMetadataStopped bool `json:"onlyMetadataStopped,omitempty"`
 }

@@ -127,6 +127,8 @@ type Node struct {
 	// QueuesStopped is true if RabbitMQ is running, but one of its Raft systems has stopped. Only a restart of
 	// the node brings its replicas back.
 	QueuesStopped bool `json:"queuesStopped,omitempty"`
+	// MetadataStopped is true if the Raft system of the metadata store is among those that have stopped.
+	MetadataStopped bool `json:"metadataStopped,omitempty"`
 	// OnlyMetadataStopped is true if the node's quorum queues are running in spite of QueuesStopped.
 	OnlyMetadataStopped bool `json:"onlyMetadataStopped,omitempty"`
 	// RaftRestarting is true while RabbitMQ itself is restarting the stopped Raft system.
@@ -180,6 +182,9 @@ func (n Node) Running() bool { return n.State == Serving || n.State == Maintenan
 
 // Serves reports whether the node accepts clients, and its Raft systems are running.
 func (n Node) Serves() bool { return n.State == Serving && !n.QueuesStopped }
+
+// Unresponsive reports whether the node has failed in a way that can keep it from listing its queues.
+func (n Node) Unresponsive() bool { return !n.Running() || n.MetadataStopped }
 
 // LacksResources reports whether even an intact replica may be unable to start on the node.
 func (n Node) LacksResources() bool { return n.Starved || n.DiskError != "" }

@@ -12,7 +12,8 @@ import (
 
 // When a node loses its data, Warren records which queues had a replica on it, so that those replicas can
 // be restored. The record is stored in the cluster's global parameters. It is split into numbered parts
-// with names such as "warren_lost_replicas.0.rabbit@rabbit2".
+// with names such as "warren_lost_replicas.0.rabbit@rabbit2". While a node's agent rebuilds a
+// replica, node_repair.erl keeps one more part, which is called "agent".
 const (
 	lostPrefix = "warren_lost_replicas."
 	// queuesPerPart is the maximum number of queues in one part. Even if every queue and virtual host has the
@@ -33,6 +34,7 @@ func (c *Client) LostReplicas(ctx context.Context, node string) (map[string][]Qu
 		return nil, err
 	}
 	lost := map[string][]QueueName{}
+	seen := map[[3]string]bool{} // The agent and a job can both have recorded a replica.
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		suffix, hasPrefix := strings.CutPrefix(name, lostPrefix)
 		_, member, ok := strings.Cut(suffix, ".")
@@ -45,7 +47,10 @@ func (c *Client) LostReplicas(ctx context.Context, node string) (map[string][]Qu
 			return nil, fmt.Errorf("parsing the global parameter %s: %w", name, err)
 		}
 		for _, q := range queues {
-			lost[member] = append(lost[member], QueueName{VHost: q[0], Name: q[1]})
+			if replica := [3]string{member, q[0], q[1]}; !seen[replica] {
+				seen[replica] = true
+				lost[member] = append(lost[member], QueueName{VHost: q[0], Name: q[1]})
+			}
 		}
 	}
 	return lost, nil

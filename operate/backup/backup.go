@@ -41,6 +41,8 @@ type Options struct {
 	Key KeyOptions
 	// Partial allows a backup that is missing durable queues.
 	Partial bool
+	// DropOverLimit accepts that classic queues drop the messages over their length limit when a node restarts.
+	DropOverLimit bool
 	// Stack returns the stack's files and Pulumi state by relative path, and a description of anything that
 	// they omit.
 	Stack func(context.Context) (files map[string][]byte, omissions []string, err error)
@@ -235,7 +237,7 @@ func writeArchiveOf(
 	}
 
 	for _, name := range d.Nodes {
-		if err := d.saveNode(ctx, c, name, p, o.Progress); err != nil {
+		if err := d.saveNode(ctx, c, name, p, o); err != nil {
 			return Manifest{}, err
 		}
 		if name == d.Base {
@@ -275,14 +277,14 @@ func formatQueues(ids []plan.QueueID, limit int) string {
 // RabbitMQ, it runs the agent's pause command in the node's container. The agent starts RabbitMQ again when
 // that command ends, which happens when saveNode returns.
 func (d *draft) saveNode(
-	ctx context.Context, c *cluster.Cluster, name string, p plan.BackupPlan, progress progress.Func,
+	ctx context.Context, c *cluster.Cluster, name string, p plan.BackupPlan, o Options,
 ) (err error) {
 	node, err := c.Node(name)
 	if err != nil {
 		return err
 	}
 	// The lock may have been released during a prompt, or during the restart of the previous node.
-	if err := c.DisruptionLock().Acquire(ctx, lockActivity, progress); err != nil {
+	if err := c.DisruptionLock().Acquire(ctx, lockActivity, o.Progress); err != nil {
 		return fmt.Errorf("%s was not stopped: %w", name, err)
 	}
 	guard := c.Guard(node)
@@ -300,7 +302,7 @@ func (d *draft) saveNode(
 	}
 
 	var turn errgroup.Group
-	turn.Go(func() error { return d.awaitTurn(ctx, c, node, guard, p) })
+	turn.Go(func() error { return d.awaitTurn(ctx, c, node, guard, p, o) })
 	volume, openErr := openVolume(ctx, c, node, inspectedBefore)
 	turnErr := turn.Wait()
 	if openErr != nil {
@@ -321,7 +323,7 @@ func (d *draft) saveNode(
 		}
 	}
 
-	progress.Printf("Stopping %s.", name)
+	o.Progress.Printf("Stopping %s.", name)
 	if err := guard.Renew(ctx); err != nil {
 		return fmt.Errorf("%s was not stopped: %w. Run this command again", name, err)
 	}
@@ -337,7 +339,7 @@ func (d *draft) saveNode(
 	}
 
 	var lastKeepAlive time.Time
-	err = d.addVolume(ctx, volume, progress, func() {
+	err = d.addVolume(ctx, volume, o.Progress, func() {
 		if time.Since(lastKeepAlive) > time.Second {
 			_, _ = pause.Write([]byte{'\n'}) // If the pause has ended, the check below detects it.
 			lastKeepAlive = time.Now()
@@ -350,7 +352,7 @@ func (d *draft) saveNode(
 		err = fmt.Errorf("%s did not stay stopped while it was copied: it was restarted, or writing the archive "+
 			"stalled for minutes", name)
 	}
-	progress.Printf("Starting %s.", name)
+	o.Progress.Printf("Starting %s.", name)
 	return err
 }
 
@@ -374,6 +376,7 @@ func awaitPause(ctx context.Context, pause net.Conn, name string) error {
 // queues that the plan copies from that node. It then adds these queues to the manifest.
 func (d *draft) awaitTurn(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, guard observe.Guard, p plan.BackupPlan,
+	o Options,
 ) error {
 	self := plan.NodeName(node.NodeName)
 	observeCluster := func(ctx context.Context) (plan.State, error) { return c.ObserveFromNode(ctx, node) }
@@ -406,9 +409,12 @@ func (d *draft) awaitTurn(
 		}
 		return nil
 	}
+	desired := c.Desired()
+	desired.DropOverLimit = o.DropOverLimit
 	turn := observe.Turn{
 		Node: self, Evaluate: c.DockerOn(node.Host).Evaluator(node.Container), Guard: guard,
-		Action: plan.StopForBackup(self), Desired: c.Desired(), Observe: observeCluster, Ready: checkHasMessages,
+		Action: plan.StopForBackup(self), Desired: desired, Observe: observeCluster, Ready: checkHasMessages,
+		Warn: o.Progress,
 	}
 	if err := turn.Await(ctx); err != nil {
 		return err

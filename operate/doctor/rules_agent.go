@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"warren/internal/english"
+	"warren/internal/observe"
 	"warren/internal/peer"
 	"warren/internal/plan"
 )
@@ -76,6 +77,23 @@ func reportedByAgent(kind peer.ProblemKind, description string) func(*Status, No
 // isObstructed reports whether the agent has a reason not to repair a problem that also applies to a person.
 func isObstructed(p peer.Problem) bool {
 	return p.Obstacle != "" && p.Obstacle != peer.ObstacleRepairsOff
+}
+
+// restartWithoutQueuesCommands returns the steps that bring back a node whose Raft system has stopped.
+func (e *Examination) restartWithoutQueuesCommands(n NodeStatus) []string {
+	if p, _ := n.agentProblem(peer.RaftSystemStopped, plan.QueueID{}); p.OverLimit {
+		return []string{
+			"# The agent restarts the node by itself once consumers have brought its classic queues within their",
+			"# length limits. If you cannot wait for that, this command DELETES the messages over the limits:",
+			e.upCommand() + " --" + observe.DropOverLimitFlag,
+		}
+	}
+	return []string{
+		dockerLogs(n.Container),
+		"# Resolve what the agent reports, and make sure that the disk works and has free space. If the",
+		"# agent does not restart the node then, a deployment does so, after checking that this is safe:",
+		e.upCommand(),
+	}
 }
 
 func explainStuckNode(e *Examination, n NodeStatus) (string, []string) {

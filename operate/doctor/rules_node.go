@@ -169,12 +169,7 @@ var nodeRules = []rule[NodeStatus]{
 			explanation := "The node's queue replicas have stopped, usually because its disk was full or had " +
 				"errors. Their data is still on the disk. Until the node is restarted, it cannot confirm messages and " +
 				"may reject every login."
-			return explanation, []string{
-				dockerLogs(n.Container),
-				"# Resolve what the agent reports, and make sure that the disk works and has free space. If the",
-				"# agent does not restart the node then, a deployment does so, after checking that this is safe:",
-				e.upCommand(),
-			}
+			return explanation, e.restartWithoutQueuesCommands(n)
 		},
 	},
 	{
@@ -315,7 +310,7 @@ var nodeRules = []rule[NodeStatus]{
 				reportIf(i.StoppedReplicas > 0, "; stopped replicas: %d", i.StoppedReplicas))
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
-			return "The load balancer sends new clients to other nodes, as long as those are less impaired.",
+			return "The load balancer sends new clients to other nodes, as long as enough of them are unimpaired.",
 				[]string{dockerLogs(n.Container), "# Raise any limit that was reached. Then deploy:", e.upCommand()}
 		},
 	},

@@ -8,7 +8,6 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -54,6 +53,8 @@ type StopResult struct {
 type StopOptions struct {
 	// Silence is how long the node's alerts are silenced. If it is 0, they are not silenced.
 	Silence time.Duration
+	// DropOverLimit accepts that classic queues drop the messages over their length limit.
+	DropOverLimit bool
 	// Confirm is called before a stop that makes queues unavailable. An error cancels the stop.
 	Confirm func(question string) error
 }
@@ -76,7 +77,7 @@ func (m Maintenance) Stop(ctx context.Context, node topology.NodeOutput, o StopO
 	}
 	result := StopResult{Nodes: []string{node.Name}}
 	if state == container.StateRunning {
-		impact, err := m.awaitSafeToStop(ctx, node, guard, c.DisruptionLock().Prompt(o.Confirm))
+		impact, err := m.awaitSafeToStop(ctx, node, guard, o)
 		if err != nil {
 			return StopResult{}, fmt.Errorf("%s was not stopped: %w", node.Name, err)
 		}
@@ -105,7 +106,7 @@ func (m Maintenance) lock(ctx context.Context, argument string) error {
 // awaitSafeToStop waits until it is safe to stop the node, and returns the impact of the stop. It fails
 // immediately if waiting cannot make the stop safe.
 func (m Maintenance) awaitSafeToStop(
-	ctx context.Context, node topology.NodeOutput, guard *disruption.Guard, confirm func(string) error,
+	ctx context.Context, node topology.NodeOutput, guard *disruption.Guard, o StopOptions,
 ) (plan.Impact, error) {
 	self := plan.NodeName(node.NodeName)
 	var impact plan.Impact
@@ -123,9 +124,11 @@ func (m Maintenance) awaitSafeToStop(
 		}
 		return state, nil
 	}
+	desired := m.Cluster.Desired()
+	desired.DropOverLimit = o.DropOverLimit
 	turn := observe.Turn{
 		Node: self, Evaluate: m.Cluster.DockerOn(node.Host).Evaluator(node.Container), Guard: guard,
-		Action: plan.StopForMaintenance(self), Desired: m.Cluster.Desired(), Observe: observeImpact,
+		Action: plan.StopForMaintenance(self), Desired: desired, Observe: observeImpact,
 		Warn: m.Progress,
 	}
 	m.Progress.Printf("Waiting until the cluster can spare %s.", node.Name)
@@ -141,7 +144,7 @@ func (m Maintenance) awaitSafeToStop(
 		return impact, nil
 	}
 	guard.Close()
-	if err := confirm(question); err != nil {
+	if err := m.Cluster.DisruptionLock().Prompt(o.Confirm)(question); err != nil {
 		return impact, err
 	}
 	if err := m.lock(ctx, node.Name); err != nil {
@@ -200,19 +203,14 @@ func (m Maintenance) StopAll(ctx context.Context, o StopOptions) (StopResult, er
 		return StopResult{}, err
 	}
 	// Restarting a cluster that is down is a repair, which does not wait for other commands.
-	isServing := m.majorityServes(ctx)
-	if isServing {
+	if m.majorityServes(ctx) {
 		if err := m.lock(ctx, "--all"); err != nil {
 			return StopResult{}, fmt.Errorf("no node was stopped: %w", err)
 		}
 		defer c.DisruptionLock().Release()
 	}
-	if err := m.checkLengthLimits(ctx); err != nil {
-		if isServing {
-			return StopResult{}, fmt.Errorf("no node was stopped: %w", err)
-		}
-		// Without a majority, it may be impossible to consume the messages or to change a policy.
-		m.Progress.Printf("Warning: %v.", err)
+	if err := m.checkLengthLimits(ctx, o.DropOverLimit); err != nil {
+		return StopResult{}, fmt.Errorf("no node was stopped: %w", err)
 	}
 	result := StopResult{SilencedUntil: m.silence(ctx, clusterSilenceComment, o.Silence, allAlerts())}
 	m.Progress.Printf("Stopping all nodes.")
@@ -240,31 +238,18 @@ func (m Maintenance) StopAll(ctx context.Context, o StopOptions) (StopResult, er
 }
 
 // checkLengthLimits returns an [observe.OverLimitError] if a restart of the running nodes would drop
-// messages. It prints a warning for each running node that cannot be checked.
-func (m Maintenance) checkLengthLimits(ctx context.Context) error {
-	var mu sync.Mutex
-	var overLimit observe.OverLimitError
-	var queries sync.WaitGroup
-	for _, node := range m.Cluster.Nodes() {
-		queries.Go(func() {
-			if state, err := m.Cluster.State(ctx, node.Container); err == nil && state != container.StateRunning {
-				return
-			}
-			err := observe.CheckLengthLimits(ctx, m.Cluster.DockerOn(node.Host).Evaluator(node.Container))
-			mu.Lock()
-			defer mu.Unlock()
-			if queues, ok := errors.AsType[observe.OverLimitError](err); ok {
-				overLimit = append(overLimit, queues...)
-			} else if err != nil && ctx.Err() == nil {
-				m.Progress.Printf("%s", observe.UncheckedLimitsWarning(node.Name))
-			}
+// messages. A node that cannot be checked only causes a warning, because stopping all nodes is also the last
+// resort for a cluster that hangs.
+func (m Maintenance) checkLengthLimits(ctx context.Context, dropOverLimit bool) error {
+	return parallel.All(m.Cluster.Nodes(), func(node topology.NodeOutput) error {
+		if state, err := m.Cluster.State(ctx, node.Container); err == nil && state != container.StateRunning {
+			return nil
+		}
+		return observe.CheckLengthLimits(ctx, observe.Restart{
+			Node: plan.NodeName(node.NodeName), Evaluate: m.Cluster.DockerOn(node.Host).Evaluator(node.Container),
+			Unresponsive: true, DropOverLimit: dropOverLimit, Warn: m.Progress,
 		})
-	}
-	queries.Wait()
-	if len(overLimit) > 0 {
-		return overLimit
-	}
-	return nil
+	})
 }
 
 // majorityServes reports whether more than half of the nodes accept clients.

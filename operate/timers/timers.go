@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"warren/internal/observe"
 	"warren/internal/project"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -47,6 +48,8 @@ type BackupOptions struct {
 	Keep int
 	// NoCheck omits the weekly check of the newest archive.
 	NoCheck bool
+	// DropOverLimit accepts that classic queues drop the messages over their length limit in every backup.
+	DropOverLimit bool
 }
 
 // Select returns the requested backup timers, and the renewal timer if the stack uses TLS.
@@ -72,7 +75,11 @@ func Select(outputs topology.Outputs, backups BackupOptions) ([]Timer, error) {
 				return nil, err
 			}
 		}
-		selected = append(selected, Backup(directory, backups.Keep, key))
+		backup := Backup(directory, backups.Keep, key)
+		if backups.DropOverLimit {
+			backup.Arguments = append(backup.Arguments, "--"+observe.DropOverLimitFlag)
+		}
+		selected = append(selected, backup)
 		if !backups.NoCheck {
 			selected = append(selected, BackupCheck(directory, key))
 		}

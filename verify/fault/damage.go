@@ -10,6 +10,7 @@ import (
 	"warren/internal/observe"
 	"warren/internal/parallel"
 	"warren/internal/peer"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 	"warren/operate/cluster"
@@ -42,7 +43,9 @@ var (
 // checkLengthLimits returns an [observe.OverLimitError] if a node's classic queues would drop messages when
 // they are restarted.
 func checkLengthLimits(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	return observe.CheckLengthLimits(ctx, c.DockerOn(node.Host).Evaluator(node.Container))
+	return observe.CheckLengthLimits(ctx, observe.Restart{
+		Node: plan.NodeName(node.NodeName), Evaluate: c.DockerOn(node.Host).Evaluator(node.Container),
+	})
 }
 
 // crashVHost stops the target's virtual host on a follower.

@@ -63,7 +63,7 @@ func Node(function string, argument any) Call {
 func Repair(function string, argument any) Call {
 	return Call{
 		module: module{topology.ModuleNodeRepair, repairSource}, function: function, argument: argument,
-		dependencies: []module{{topology.ModuleNodePulse, pulseSource}},
+		dependencies: []module{{topology.ModuleNodePulse, pulseSource}, {"warren_node", nodeSource}},
 	}
 }
 

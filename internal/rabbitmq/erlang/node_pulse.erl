@@ -103,8 +103,12 @@ is_lost(System) ->
         _:_ -> false
     end.
 
+%% The metrics copy the counters and the record of every quorum queue. They are omitted if that exceeds the budget.
 collect_mf(_Registry, Add) ->
-    try_to(fun() -> lists:foreach(Add, metrics()) end),
+    try_to(fun() ->
+        {ok, Metrics} = warren_budget:run(fun metrics/0),
+        lists:foreach(Add, Metrics)
+    end),
     ok.
 
 metrics() ->

@@ -1,21 +1,24 @@
-%% node_repair finds the parts of a running node that have stopped, and restarts them on request.
+%% node_repair finds the parts of a running node that have stopped, and repairs them on request.
 %%
 %% Each node starts this module after booting. It then inspects the node every few seconds, and writes the
 %% result to a file in memory, from which the node's agent reads it. The module never repairs anything by
 %% itself: the agent or a deployment decides, and calls repair/1 or restart_stopped/1.
 %%
-%% Nothing in this module deletes or creates a replica. It works in RabbitMQ 3.10 and later.
+%% The only replicas that this module replaces are those without data. It works in RabbitMQ 3.10 and later.
 -module(node_repair).
 
 -export([start/1, repair/1, restart_stopped/1, diagnose/1, self_test/1]).
+%% The other nodes call this function.
+-export([local_voters/1]).
 -actions([start/1, repair/1, restart_stopped/1]).
 
 %% These modules and functions only exist in some series, so the self-test does not require them.
 -series_specific([{rabbit_channel_tracking, channel_count_on_node, 1}]).
 
-%% The time between two inspections, and the timeout of an inspection, in milliseconds.
+%% The time between two inspections, in milliseconds.
 -define(INTERVAL, 2000).
--define(TIMEOUT, 30000).
+%% The timeout for a query of another node, in milliseconds.
+-define(PEER_TIMEOUT, 2000).
 %% How long the names of the local replicas are cached, in seconds.
 -define(CACHE_TIME, 20).
 %% diagnose/1 watches the node for this many milliseconds. The node is busy if it executes more reductions
@@ -38,7 +41,8 @@ start(Path) ->
 
 loop(File, Cache) ->
     try
-        ok = overwrite(File, rabbit_json:encode(with_timeout(fun() -> inspect(Cache) end)))
+        {ok, JSON} = warren_budget:run(fun() -> iolist_to_binary(rabbit_json:encode(inspect(Cache))) end),
+        ok = overwrite(File, JSON)
     catch
         %% RabbitMQ can stop at any moment. The agent ignores an old inspection.
         _:_ -> ok
@@ -51,24 +55,12 @@ overwrite(File, Text) ->
     ok = file:write(File, Text),
     file:truncate(File).
 
-with_timeout(F) ->
-    {Pid, Ref} = spawn_monitor(fun() -> exit(try {ok, F()} catch _:Reason -> {error, Reason} end) end),
-    receive
-        {'DOWN', Ref, _, _, Outcome} ->
-            {ok, Result} = Outcome,
-            Result
-    after ?TIMEOUT ->
-        demonitor(Ref, [flush]),
-        exit(Pid, kill),
-        error(timeout)
-    end.
-
 inspect(Cache) ->
     case state() of
         running ->
             Resources = exhausted_resources(),
             #{state => running, limit => hd(Resources ++ reached_limits() ++ [<<>>]), starved => Resources =/= [],
-              connections => ets:info(connection_created, size),
+              connections => ets:info(connection_created, size), peers => nodes(),
               problems => [public(Problem) || Problem <- problems(Cache)]};
         State ->
             #{state => State}
@@ -94,7 +86,9 @@ problems(Cache) ->
         fun stopped_metadata_store/0,
         fun() ->
             Replicas = stopped_queue_replicas(Cache),
-            Replicas ++ stopped_stream_coordinator() ++ stopped_vhosts(Replicas) ++ maintenance_flag()
+            {Missing, Stopped} = lists:partition(fun(Problem) -> maps:is_key(noData, Problem) end, Replicas),
+            Stopped ++ stopped_stream_coordinator() ++ stopped_vhosts(Missing) ++ maintenance_flag() ++
+                rebuilds(Missing)
         end
     ]).
 
@@ -168,30 +162,45 @@ is_recovering(Server) ->
 stopped_queue_replica(Queue, Server) ->
     {resource, VHost, queue, Name} = amqqueue:get_name(Queue),
     Problem = #{kind => 'replica-stopped', id => atom_to_binary(Server), vhost => VHost, name => Name},
-    UID = ra_directory:uid_of(quorum_queues, Server),
-    case {whereis(Server), is_current(UID, amqqueue:get_type_state(Queue))} of
-        {undefined, true} -> Problem#{id := UID, repair => restarter(quorum_queues, Server)};
-        {undefined, false} -> Problem#{noData => true, obstacle => <<"the node has no data for this replica">>};
+    case {whereis(Server), local_data(Queue)} of
+        {undefined, {ok, UID}} -> Problem#{id := UID, repair => restarter(quorum_queues, Server)};
+        {undefined, none} -> Problem#{id := recorded_uid(Queue, atom_to_binary(Server)), noData => true};
         {Pid, _} -> Problem#{process => text("~w", [Pid]), obstacle => <<"it keeps crashing while it reads its log">>}
     end.
 
-%% is_current returns false if there is no local data, or if it belongs to an earlier queue with the same
-%% name. Only RabbitMQ 4.3 and later record the UIDs of a queue's replicas.
-is_current(undefined, _) -> false;
-is_current(UID, #{nodes := #{} = UIDs}) -> maps:get(node(), UIDs, none) =:= UID;
-is_current(_, _) -> true.
+%% local_data returns the UID of the local replica. It returns none if the replica has no files, or if they
+%% belong to an earlier queue with the same name.
+local_data(Queue) ->
+    UID = ra_directory:uid_of(quorum_queues, server(Queue)),
+    case is_binary(UID) andalso recorded_uid(Queue, UID) =:= UID andalso has_files(UID) of
+        true -> {ok, UID};
+        false -> none
+    end.
+
+%% Only RabbitMQ 4.3 and later record the UIDs of a queue's replicas.
+recorded_uid(Queue, Default) ->
+    case amqqueue:get_type_state(Queue) of
+        #{nodes := #{} = UIDs} -> maps:get(node(), UIDs, Default);
+        _ -> Default
+    end.
+
+%% A directory that cannot be read may still have files.
+has_files(UID) ->
+    not lists:member(file:list_dir(ra_env:server_data_dir(quorum_queues, UID)), [{ok, []}, {error, enoent}]).
+
+server(Queue) -> element(1, amqqueue:get_pid(Queue)).
 
 restarter(System, Server) -> fun() -> ra:restart_server(System, {Server, node()}) end.
 
-stopped_vhosts(StoppedReplicas) ->
-    [stopped_vhost(VHost, StoppedReplicas)
+stopped_vhosts(MissingReplicas) ->
+    [stopped_vhost(VHost, MissingReplicas)
      || VHost <- rabbit_vhost:list_names(), not rabbit_vhost_sup_sup:is_vhost_alive(VHost)].
 
 %% When a virtual host starts, RabbitMQ replaces each replica that has no data with an empty voter, which could
 %% help to elect a leader that lacks confirmed messages.
-stopped_vhost(VHost, StoppedReplicas) ->
+stopped_vhost(VHost, MissingReplicas) ->
     Problem = #{kind => 'vhost-stopped', id => VHost, vhost => VHost},
-    WithoutData = [Name || #{vhost := V, name := Name, noData := true} <- StoppedReplicas, V =:= VHost],
+    WithoutData = [Name || #{vhost := V, name := Name} <- MissingReplicas, V =:= VHost],
     case {rabbit_vhost_sup_sup:get_vhost_sup(VHost), WithoutData} of
         {{ok, _}, _} -> Problem#{obstacle => <<"RabbitMQ is restarting it">>};
         {_, [Name | _]} -> Problem#{obstacle => <<"the replica of queue ", Name/binary, " must be rebuilt first">>};
@@ -245,12 +254,14 @@ is_out_of_descriptors() ->
 %% repair repairs the problems with the given kinds and IDs, if they still exist. It returns the problems
 %% that it could not repair, each with an error.
 repair(Requested) ->
-    Keys = [{binary_to_atom(Kind), ID} || #{<<"kind">> := Kind, <<"id">> := ID} <- Requested],
-    repair_if(fun(#{kind := Kind, id := ID}) -> lists:member({Kind, ID}, Keys) end).
+    Keys = maps:from_list([{{binary_to_atom(Kind), ID}, true} || #{<<"kind">> := Kind, <<"id">> := ID} <- Requested]),
+    repair_if(fun(#{kind := Kind, id := ID}) -> maps:is_key({Kind, ID}, Keys) end).
 
-%% restart_stopped is like repair, for all stopped replicas and virtual hosts.
+%% restart_stopped is like repair, for all stopped replicas and virtual hosts. It does not rebuild replicas.
 restart_stopped(_) ->
-    repair_if(fun(#{kind := Kind}) -> Kind =/= 'stale-maintenance-flag' end).
+    repair_if(fun(#{kind := Kind} = Problem) ->
+        Kind =/= 'stale-maintenance-flag' andalso not maps:is_key(rebuild, Problem)
+    end).
 
 %% The state is checked again before each repair, because a drain can begin at any time.
 repair_if(IsSelected) ->
@@ -279,6 +290,118 @@ without_binaries(Term) when is_tuple(Term) -> list_to_tuple(without_binaries(tup
 without_binaries([Head | Tail]) -> [without_binaries(Head) | without_binaries(Tail)];
 without_binaries(Term) -> Term.
 
+%%% Rebuilding
+
+%% A replica has no data if its queue was declared while the node was unreachable, or if its files are gone.
+%% Simply starting it would add a voter that has forgotten what it has confirmed. It is therefore removed from
+%% its queue, and added again as a new member.
+
+%% rebuilds returns the problems of the given replicas without data, and of the rebuilds that were interrupted.
+rebuilds(Missing) ->
+    Known = maps:from_list([{[VHost, Name], Problem} || #{vhost := VHost, name := Name} = Problem <- Missing]),
+    Interrupted = maps:from_list([
+        {Key, #{kind => 'replica-stopped', id => <<VHost/binary, "/", Name/binary>>, vhost => VHost, name => Name}}
+     || [VHost, Name] = Key <- unfinished_rebuilds()
+    ]),
+    Problems = maps:to_list(maps:merge(Interrupted, Known)),
+    Voters = voters([server(Queue) || {Key, _} <- Problems, Queue <- quorum_queue(Key)]),
+    HasAlarm = Problems =/= [] andalso rabbit_alarm:get_alarms() =/= [],
+    [Problem#{rebuild => true, repair => fun() -> rebuild(Key) end, postponed => postponement(Key, Voters, HasAlarm)}
+     || {Key, Problem} <- Problems].
+
+%% quorum_queue returns a list with the queue, or an empty list if there is no such quorum queue.
+quorum_queue([VHost, Name]) ->
+    [Queue || {ok, Queue} <- [rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name))],
+              amqqueue:get_type(Queue) =:= rabbit_quorum_queue].
+
+%% postponement returns the reason why a replica cannot be rebuilt at present, or an empty text.
+postponement(Key, Voters, HasAlarm) ->
+    case [leader_with_majority(Queue, Voters) || Queue <- quorum_queue(Key)] of
+        [none] -> <<"the node has no data for this replica, and the queue has no leader with a majority">>;
+        [_] when HasAlarm -> <<"the node has no data for this replica, and copying it could prolong an alarm">>;
+        _ -> <<>>
+    end.
+
+%% leader_with_majority returns a queue's leader if the other nodes have it, and a majority of its members.
+leader_with_majority(Queue, Voters) ->
+    Server = server(Queue),
+    Members = lists:usort([node() | rabbit_amqqueue:get_quorum_nodes(Queue)]),
+    States = [{Node, State} || {Node, #{Server := State}} <- Voters, lists:member(Node, Members)],
+    case [Node || {Node, leader} <- States] of
+        [Leader] when 2 * length(States) > length(Members) -> {Server, Leader};
+        _ -> none
+    end.
+
+%% voters returns the result of local_voters/1 for each other node that responds.
+voters([]) ->
+    [];
+voters(Servers) ->
+    Nodes = nodes(),
+    Answers = erpc:multicall(Nodes, ?MODULE, local_voters, [Servers], ?PEER_TIMEOUT),
+    [{Node, States} || {Node, {ok, States}} <- lists:zip(Nodes, Answers)].
+
+%% local_voters maps those of the given replicas that are working voters on this node to their Raft state.
+%% Before RabbitMQ 3.13, all members are voters, and a row has no third element.
+local_voters(Servers) ->
+    maps:from_list([
+        {Server, State}
+     || Server <- Servers,
+        is_pid(whereis(Server)),
+        [_, State | Membership] <- [tuple_to_list(Row) || Row <- ets:lookup(ra_state, Server)],
+        State =:= leader orelse State =:= follower,
+        Membership =:= [] orelse Membership =:= [voter]
+    ]).
+
+%% rebuild observes the replica again, because a deployment may have repaired or removed it in the meantime.
+rebuild(Key) ->
+    IsInterrupted = lists:member(Key, unfinished_rebuilds()),
+    _ = [ok = replace_replica(Key, Queue) || Queue <- quorum_queue(Key), needs_replica(Queue, IsInterrupted)],
+    record_unfinished_rebuilds(unfinished_rebuilds() -- [Key]).
+
+needs_replica(Queue, IsInterrupted) ->
+    case is_member(Queue) of
+        true -> whereis(server(Queue)) =:= undefined andalso local_data(Queue) =:= none;
+        false -> IsInterrupted
+    end.
+
+is_member(Queue) -> lists:member(node(), rabbit_amqqueue:get_quorum_nodes(Queue)).
+
+replace_replica([VHost, Name] = Key, Queue) ->
+    Server = server(Queue),
+    Leader = leader_with_majority(Queue, voters([Server])),
+    _ = Leader =/= none orelse error(no_leader_with_majority),
+    %% The node's metadata can be outdated, for example just after its replica has been removed on purpose.
+    {ok, Members, _} = ra:members(Leader, ?PEER_TIMEOUT),
+    _ = lists:member({Server, node()}, Members) =:= is_member(Queue) orelse error(membership_is_changing),
+
+    ok = record_unfinished_rebuilds(lists:usort([Key | unfinished_rebuilds()])),
+    Replica = #{<<"vhost">> => VHost, <<"name">> => Name, <<"node">> => atom_to_binary(node())},
+    ok = warren_node:remove_replica(Replica),
+    %% An interrupted addition can leave a process behind that has never become a member.
+    _ = is_pid(whereis(Server)) andalso ra:force_delete_server(quorum_queues, {Server, node()}),
+    ok = warren_node:add_replica(Replica),
+    _ = is_pid(whereis(Server)) orelse error(replica_not_started),
+    ok.
+
+%% The unfinished rebuilds are a part of the cluster's record of lost replicas (see lost.go), so a deployment
+%% finishes them too. Each is a list of a virtual host and a queue name.
+unfinished_rebuilds() ->
+    case rabbit_runtime_parameters:value_global(record_name()) of
+        not_found -> [];
+        Keys -> Keys
+    end.
+
+record_unfinished_rebuilds([]) ->
+    _ = rabbit_runtime_parameters:clear_global(record_name(), <<"warren">>), % There may be no record.
+    ok;
+record_unfinished_rebuilds(Keys) ->
+    ok = rabbit_runtime_parameters:set_global(record_name(), Keys, <<"warren">>),
+    %% RabbitMQ ignores a failure of the metadata store.
+    Keys = unfinished_rebuilds(),
+    ok.
+
+record_name() -> list_to_atom("warren_lost_replicas.agent." ++ atom_to_list(node())).
+
 %%% Diagnosing
 
 %% diagnose describes what the node is doing. It also works while RabbitMQ is booting. The boot is standing still
@@ -287,10 +410,11 @@ diagnose(_) ->
     Before = reductions(),
     timer:sleep(?SAMPLE_TIME),
     After = reductions(),
-    Executed = lists:sum([Count - maps:get(Pid, Before, 0) || {Pid, Count} <- maps:to_list(After)]),
-    Stacks = [{Pid, stack(Pid)} || Pid <- maps:keys(After)],
-    UsesDisk = lists:any(fun({_, Stack}) -> waits_for_disk(Stack) end, Stacks),
-    Waiting = lists:usort([Stack || {Pid, Stack} <- Stacks, is_part_of_boot(Pid, Stack)]),
+    Executed = maps:fold(fun(Pid, Count, Sum) -> Sum + Count - maps:get(Pid, Before, 0) end, 0, After),
+    %% Clients can create any number of processes, so only the stacks of interest are kept.
+    Pids = maps:keys(After),
+    UsesDisk = lists:any(fun(Pid) -> waits_for_disk(stack(Pid)) end, Pids),
+    Waiting = lists:usort([Stack || Pid <- Pids, Stack <- [stack(Pid)], is_part_of_boot(Pid, Stack)]),
     %% Replicas keep following their leaders while the boot waits for Erlang's name server. That is no progress.
     {InGlobal, Others} = lists:partition(fun waits_for_global/1, Waiting),
     #{
@@ -363,6 +487,11 @@ self_test(#{quorum := #{<<"vhost">> := VHost, <<"name">> := Name}}) ->
         inspect(new_cache()),
     [] = repair(rabbit_json:decode(iolist_to_binary(rabbit_json:encode(Problems)))),
     ok = ra:trigger_election(Server),
-    {ok, _, Server} = ra:members(Server, ?TIMEOUT),
+    {ok, _, Server} = ra:members(Server, 30000),
     #{problems := []} = inspect(new_cache()),
+    [leader] = maps:values(local_voters([server(Queue)])),
+    ok = record_unfinished_rebuilds([[VHost, <<"deleted">>]]),
+    #{problems := [#{name := <<"deleted">>, rebuild := true, postponed := <<>>}]} = inspect(new_cache()),
+    ok = rebuild([VHost, <<"deleted">>]),
+    [] = unfinished_rebuilds(),
     true = raft_index() > 0.

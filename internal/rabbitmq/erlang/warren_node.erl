@@ -3,8 +3,9 @@
 -module(warren_node).
 
 -export([app_state/1, in_maintenance/1, report/1, max_message_size/1, set_address/1, forget_certificates/1,
-         queues_over_limit/1, quorum_groups/1, streams/1, add_replica/1, remove_replica/1, transfer_leadership/1,
-         crashed_queues/1, non_voters/1, write_missing_plugins/1, self_test/1]).
+         queues_over_limit/1, stopped_queues_with_limit/1, quorum_groups/1, streams/1, add_replica/1,
+         remove_replica/1, transfer_leadership/1, crashed_queues/1, non_voters/1, write_missing_plugins/1,
+         self_test/1]).
 -actions([set_address/1, forget_certificates/1, add_replica/1, remove_replica/1, transfer_leadership/1,
           write_missing_plugins/1]).
 
@@ -105,13 +106,25 @@ configured_backends() ->
 %% messages are included, because a restart requeues them. When such a queue starts, it applies its limit
 %% before its overflow mode (rabbit_amqqueue_process:process_args_policy/1), and drops its oldest messages.
 queues_over_limit(_) ->
+    [name(Queue) || Queue <- queues_with_limit(node()), exceeds_limit(Queue)].
+
+%% stopped_queues_with_limit returns the queues of a node that queues_over_limit would have to count, but that
+%% have stopped. If the node is not this node, it is taken to have failed, together with all its queues.
+stopped_queues_with_limit(Node) ->
     [name(Queue)
+     || Queue <- queues_with_limit(binary_to_atom(Node)),
+        amqqueue:qnode(Queue) =/= node() orelse not is_process_alive(amqqueue:get_pid(Queue))].
+
+queues_with_limit(Node) ->
+    [Queue
      || Queue <- queues(rabbit_classic_queue),
-        amqqueue:qnode(Queue) =:= node(),
+        amqqueue:qnode(Queue) =:= Node,
         amqqueue:is_durable(Queue),
         not rabbit_amqqueue:is_exclusive(Queue),
         rejects_when_full(Queue),
-        exceeds_limit(Queue)].
+        is_integer(limit(<<"max-length">>, Queue)) orelse is_integer(limit(<<"max-length-bytes">>, Queue))].
+
+limit(Key, Queue) -> rabbit_queue_type_util:args_policy_lookup(Key, fun min/2, Queue).
 
 rejects_when_full(Queue) ->
     Mode = rabbit_queue_type_util:args_policy_lookup(<<"overflow">>, fun(_Policy, Argument) -> Argument end, Queue),
@@ -121,9 +134,7 @@ rejects_when_full(Queue) ->
 %% running are atoms too. Stopping the node makes no difference to that queue.
 exceeds_limit(Queue) ->
     [{_, Messages}, {_, Bytes}] = rabbit_amqqueue:info(Queue, [messages_persistent, message_bytes_persistent]),
-    Exceeds = fun(Count, Key) ->
-        is_integer(Count) andalso Count > rabbit_queue_type_util:args_policy_lookup(Key, fun min/2, Queue)
-    end,
+    Exceeds = fun(Count, Key) -> is_integer(Count) andalso Count > limit(Key, Queue) end,
     Exceeds(Messages, <<"max-length">>) orelse Exceeds(Bytes, <<"max-length-bytes">>).
 
 %%% Observing replicas
@@ -361,8 +372,9 @@ self_test(#{quorum := #{<<"name">> := QuorumName} = Quorum, stream := #{<<"name"
     Limited = warren_self_test:declare(<<"limited">>, classic, [
         {<<"x-max-length">>, long, 1}, {<<"x-overflow">>, longstr, <<"reject-publish">>}
     ]),
-    true = rejects_when_full(lookup(Limited)),
+    [_] = queues_with_limit(Self),
     [] = queues_over_limit(null),
+    [] = stopped_queues_with_limit(atom_to_binary(Self)),
     [] = crashed_queues(null),
     {ok, 0} = rabbit_amqqueue:delete(lookup(Limited), false, false, <<"warren">>),
     #{queues := [#{name := QuorumName}], first := [#{commit_index := [First]}], second := [Second]} =

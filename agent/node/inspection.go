@@ -97,7 +97,7 @@ func (t *inspectionTracker) add(next inspection) {
 
 	next.WithoutData = t.last.WithoutData
 	if next.complete() {
-		next.WithoutData = next.queues(func(p problem) bool { return p.NoData && p.confirmed() })
+		next.WithoutData = next.queues(problem.lacksData)
 		// A single inspection can fall between two processes of a replica that keeps crashing.
 		for _, p := range previous {
 			if p.Process != "" && !p.Missed {

@@ -39,11 +39,15 @@ var requiredSightings = map[peer.ProblemKind]int{
 	peer.BootStalled: 8,
 }
 
+// postponedSightings replaces requiredSightings for a replica that cannot be rebuilt. The deletion of a queue
+// looks the same for five seconds or more, because RabbitMQ waits for the leader after the followers are gone.
+const postponedSightings = 10
+
 // problem is a failure of the node, together with the evidence for it.
 type problem struct {
 	peer.Problem
 	// ID distinguishes the problems of one kind. For a replica it is Ra's UID, so a rebuilt replica has a new
-	// budget.
+	// budget, and successive queues with the same name are not mistaken for one.
 	ID string `json:"id"`
 	// NoData is true for a replica whose files are missing.
 	NoData bool `json:"noData"`
@@ -69,7 +73,16 @@ type problem struct {
 func (p problem) key() string { return string(p.Kind) + ":" + p.ID }
 
 // confirmed reports whether the problem has lasted too long to be a part of normal operation.
-func (p problem) confirmed() bool { return p.Sightings >= requiredSightings[p.Kind] }
+func (p problem) confirmed() bool {
+	if p.Postponed != "" {
+		return p.Sightings >= postponedSightings
+	}
+	return p.Sightings >= requiredSightings[p.Kind]
+}
+
+// lacksData reports whether a boot could turn the problem's replica into an empty voter. That only makes
+// restarts more careful, so it needs no more evidence than a stopped replica does.
+func (p problem) lacksData() bool { return p.NoData && p.Sightings >= requiredSightings[p.Kind] }
 
 // restartsByRa returns how often Ra itself has restarted a replica that crashes while it reads its log.
 func (p problem) restartsByRa() int { return p.Sightings - 1 }

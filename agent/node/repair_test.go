@@ -200,7 +200,7 @@ func TestRebuildsDoNotHoldUpOtherRepairs(t *testing.T) {
 		p := confirmedProblem(peer.ReplicaStopped)
 		p.ID, p.NoData, p.Rebuild = strconv.Itoa(i), true, true
 		if i < 500 {
-			p.Postponed = "no majority"
+			p.Postponed, p.Sightings = "no majority", postponedSightings
 		}
 		problems = append(problems, p)
 	}
@@ -210,6 +210,15 @@ func TestRebuildsDoNotHoldUpOtherRepairs(t *testing.T) {
 
 	assert.Equal(t, "no majority", plan.Problems[0].Obstacle)
 	assert.Equal(t, slices.Concat(problems[500:500+maxRebuilds], problems[1000:]), plan.Due)
+}
+
+func TestAQueueThatIsBeingDeletedIsNoProblem(t *testing.T) {
+	p := confirmedProblem(peer.ReplicaStopped)
+	p.NoData, p.Rebuild, p.Postponed = true, true, "no leader"
+
+	assert.Zero(t, planRepairs(situation{Problems: []problem{p}}))
+	assert.Zero(t, inspection{Problems: []problem{p}}.impairment())
+	assert.True(t, p.lacksData(), "a restart must still be checked")
 }
 
 func TestOnlyALengthLimitCanBeOverruled(t *testing.T) {

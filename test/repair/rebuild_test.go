@@ -90,7 +90,7 @@ const stopRaftSystem = "ok = supervisor:terminate_child(ra_systems_sup, quorum_q
 // could mistake several of them for one.
 func testChurn(t *testing.T, c *cluster.Cluster) {
 	assertNoRepairs := watchRepairs(t, c)
-	deadline := time.Now().Add(quickRepairTime)
+	deadline := time.Now().Add(2 * quickRepairTime)
 	var clients errgroup.Group
 	for _, node := range c.Nodes() {
 		channel := connect(t, endpointOf(c, node))

@@ -146,7 +146,8 @@ func (t *inspectionTracker) current(now time.Time) inspection {
 }
 
 // impairment returns the clients that the node cannot serve. A replica or a virtual host only counts
-// once it is confirmed to have stopped, because it is also missing for a moment while it is created or deleted.
+// once it is confirmed to have stopped, because it is also missing for a moment while it is created or
+// deleted.
 func (i inspection) impairment() peer.Impairment {
 	impairment := peer.Impairment{Limit: i.Limit, MetadataStopped: i.metadataStopped()}
 	for _, p := range i.Problems {

@@ -104,9 +104,9 @@ func (s healthState) serving() bool {
 
 // readinessOf decides whether a node should get clients.
 //
-// A node that can serve no new client at all is avoided while any other node can. A stopped replica or virtual
-// host only affects its own clients, so it must not concentrate all others on a few nodes. Its node is only
-// avoided while a majority of the members is unimpaired, and therefore stays in service.
+// A node that can serve no new client at all is avoided while any other node can. A stopped replica or
+// virtual host only affects its own clients, so it must not concentrate all others on a few nodes. Its node
+// is only avoided while a majority of the members is unimpaired, and therefore stays in service.
 func readinessOf(s healthState) readiness {
 	own := ownReadiness(s)
 	if own.State != stateReady {

@@ -40,7 +40,8 @@ var requiredSightings = map[peer.ProblemKind]int{
 }
 
 // postponedSightings replaces requiredSightings for a replica that cannot be rebuilt. The deletion of a queue
-// looks the same for five seconds or more, because RabbitMQ waits for the leader after the followers are gone.
+// looks the same for five seconds or more, because RabbitMQ waits for the leader after the followers are
+// gone.
 const postponedSightings = 10
 
 // problem is a failure of the node, together with the evidence for it.

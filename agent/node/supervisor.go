@@ -212,8 +212,8 @@ func (s *supervisor) checkDisk() error {
 	return os.Remove(testFile)
 }
 
-// checkLengthLimits returns an error if the repair of a problem must wait for a classic queue that is over its
-// length limit. It logs the queues whose loss is unavoidable. source is the node that is queried.
+// checkLengthLimits returns an error if the repair of a problem must wait for a classic queue that is over
+// its length limit. It logs the queues whose loss is unavoidable. source is the node that is queried.
 func (s *supervisor) checkLengthLimits(ctx context.Context, p problem, source string) error {
 	err := observe.CheckLengthLimits(ctx, observe.Restart{
 		Node: s.desired.Self, Evaluate: s.rabbit.Evaluator(source),

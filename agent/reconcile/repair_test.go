@@ -63,7 +63,8 @@ func TestAQueueOverItsLimitFailsAJobOrIsNamed(t *testing.T) {
 	} {
 		var log strings.Builder
 		ctx, fail := context.WithCancelCause(t.Context())
-		guard := limitGuard{fixedActor{}, evaluator, test.dropOverLimit, slog.New(slog.NewTextHandler(&log, nil)), fail}
+		logger := slog.New(slog.NewTextHandler(&log, nil))
+		guard := limitGuard{fixedActor{}, evaluator, test.dropOverLimit, logger, fail}
 
 		err := guard.Do(ctx, plan.Action{Verb: test.verb, Node: "rabbit@rabbit1"}, state)
 

@@ -81,7 +81,8 @@ persistent messages in durable queues are kept.`,
 	return cmd
 }
 
-// addDropOverLimitFlag adds the flag that overrules [observe.CheckLengthLimits] to a command that restarts nodes.
+// addDropOverLimitFlag adds the flag that overrules [observe.CheckLengthLimits] to a command that restarts
+// nodes.
 func addDropOverLimitFlag(cmd *cobra.Command, value *bool) {
 	cmd.Flags().BoolVar(value, observe.DropOverLimitFlag, false,
 		"restart a node even if its classic queues then drop the messages over their length limit")

@@ -287,7 +287,8 @@ func relevantLines(log string) []string {
 			line = lines[last] + " " + strings.TrimSpace(strings.TrimPrefix(line, "[error]"))
 			lines = lines[:last]
 		}
-		if runes := []rune(line); len(runes) > maxLineLength {
+		// The error with which an agent exits ends with what to do, so it is kept whole.
+		if runes := []rune(line); len(runes) > maxLineLength && !strings.HasPrefix(line, "agent: ") {
 			line = string(runes[:maxLineLength]) + "…"
 		}
 		lines = append(lines, line)

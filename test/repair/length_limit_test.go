@@ -61,7 +61,7 @@ func TestRestartsOfClassicQueuesOverTheirLimit(t *testing.T) {
 		}
 		output, err := s.Warren("up").CombinedOutput()
 		require.Error(t, err, "%s", output)
-		assert.Contains(t, string(output), "--drop-over-limit")
+		assert.Regexp(t, `over their limit: "over-rabbit.*--drop-over-limit`, string(output))
 		require.Equal(t, started, startTimes(t, c), "no container may be restarted without the override")
 
 		diagnoses := livetest.Diagnoses(t, c)
@@ -98,8 +98,8 @@ func TestRestartsOfClassicQueuesOverTheirLimit(t *testing.T) {
 	})
 }
 
-// fillClassicQueue declares a classic queue on a node that rejects messages beyond a length of 1. It leaves one
-// message ready, and all others unacknowledged.
+// fillClassicQueue declares a classic queue on a node that rejects messages beyond a length of 1. It leaves
+// one message ready, and all others unacknowledged.
 func fillClassicQueue(t *testing.T, c *cluster.Cluster, node topology.NodeOutput, name string, messages int) {
 	t.Helper()
 	channel := connect(t, endpointOf(c, node))

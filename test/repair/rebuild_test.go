@@ -129,7 +129,9 @@ func testPartitions(t *testing.T, c *cluster.Cluster) {
 	nodes := []topology.NodeOutput{c.Nodes()[2], c.Nodes()[1]}
 	for _, node := range nodes {
 		// The fault finds its victim through a queue.
-		led := traffic.Queue{Name: "led-by-" + node.Name, Type: topology.QuorumQueue, Replicas: 3, Node: node.NodeName}
+		led := traffic.Queue{
+			Name: "led-by-" + node.Name, Type: topology.QuorumQueue, Replicas: 3, Node: node.NodeName,
+		}
 		require.NoError(t, led.Declare(t.Context(), c))
 		injection, err := partition.Inject(t.Context(), c, fault.Target{VHost: traffic.VHost, Queue: led.Name})
 		require.NoError(t, err)

@@ -16,6 +16,8 @@ const (
 	FeatureMessages Feature = "moving messages"
 	// FeatureInspection lets `warren doctor` look for problems inside a node.
 	FeatureInspection Feature = "inspection"
+	// FeaturePluginCheck finds out whether anything uses a plugin that a deployment would remove.
+	FeaturePluginCheck Feature = "plugin check"
 	// FeatureBackup backs up and restores the nodes' data.
 	FeatureBackup Feature = "backup"
 	// FeaturePulse makes each node send a health report, called a pulse, several times a second to Warren's
@@ -49,6 +51,7 @@ var consequences = map[Feature]string{
 	FeaturePeerAddresses:  "a name server that does not respond can delay the heartbeats between nodes",
 	FeatureQuickShutdown:  "stopping all nodes can take a minute",
 	FeatureChannelReserve: "a client that leaks channels can keep other clients from opening channels",
+	FeaturePluginCheck:    "a plugin must be disabled by hand before a deployment can remove it",
 	FeatureFaults:         "some faults of `warren verify` cannot be injected",
 }
 

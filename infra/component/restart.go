@@ -16,19 +16,12 @@ import (
 // removeOldContainer prepares a node for a new container. It first tests the new settings on a temporary
 // node outside the cluster. It then waits until the planner allows the node to stop,
 // stops the node gracefully, and removes its container. During a preview, it only checks that the planner
-// does not refuse the replacement.
+// does not refuse the replacement, and that the node would not lose a plugin that is in use.
 func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Context) error {
 	cluster := a.Topology
 	if err := a.Live.CheckReplace(cluster, a.node); err != nil {
 		return err
 	}
-	if pulumiCtx.DryRun() {
-		return nil
-	}
-	if err := a.validate(ctx, pulumiCtx); err != nil {
-		return err
-	}
-
 	oldEngine := a.engine
 	oldHost, moves := a.Live.MovesFrom(a.node)
 	if moves {
@@ -39,6 +32,17 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 		defer docker.Close()
 		oldEngine = docker
 	}
+	warn := a.showWarning(pulumiCtx)
+	if err := a.Live.CheckPlugins(ctx, a.Engines, oldEngine, cluster, a.node, warn); err != nil {
+		return err
+	}
+	if pulumiCtx.DryRun() {
+		return nil
+	}
+	if err := a.validate(ctx, pulumiCtx); err != nil {
+		return err
+	}
+
 	containerName := cluster.ContainerName(a.node)
 	nodeGuard := a.newGuard(oldEngine, containerName)
 	defer nodeGuard.Close()
@@ -50,7 +54,6 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 			}
 			guard = nodeGuard
 		}
-		warn := a.showWarning(pulumiCtx)
 		if err := a.Live.RepairBeforeStop(ctx, a.Engines, cluster, a.group, a.node); err != nil {
 			warn.Printf("the stopped replicas could not be repaired before the restart of %s: %v", a.node.Name, err)
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -48,6 +49,8 @@ type LiveState struct {
 	adoptable map[ObjectKey]bool
 	// sites lists the engines of this deployment and of the last deployment. LocateData sets it.
 	sites []*site
+	// unusedPlugins contains, as its keys, the lists of plugins that CheckPlugins has found to be unused.
+	unusedPlugins sync.Map
 }
 
 // Container describes one of the stack's containers.

@@ -26,6 +26,8 @@ var (
 	faultSource string
 	//go:embed warren_doctor.erl
 	doctorSource string
+	//go:embed warren_plugins.erl
+	pluginsSource string
 	//go:embed warren_lock.erl
 	lockSource string
 	//go:embed node_pulse.erl
@@ -86,6 +88,11 @@ func Doctor(function string, argument any) Call {
 // Fault returns a call of a function in warren_fault.erl, which injects and heals faults.
 func Fault(function string, argument any) Call {
 	return Call{module: module{"warren_fault", faultSource}, function: function, argument: argument}
+}
+
+// Plugins returns a call of a function in warren_plugins.erl, which finds the objects that need a plugin.
+func Plugins(function string, argument any) Call {
+	return Call{module: module{"warren_plugins", pluginsSource}, function: function, argument: argument}
 }
 
 // Lock returns a call of a function in warren_lock.erl, which keeps two commands from stopping nodes at once.

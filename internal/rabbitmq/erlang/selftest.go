@@ -31,6 +31,7 @@ func testedModules() []testedModule {
 		{Doctor("", nil).module, []topology.Feature{topology.FeatureInspection}},
 		{Node("", nil).module, []topology.Feature{topology.FeatureDeployment}},
 		{Lock("", nil).module, []topology.Feature{topology.FeatureDeployment}},
+		{Plugins("", nil).module, []topology.Feature{topology.FeaturePluginCheck}},
 		{Transfer("", nil).module, []topology.Feature{topology.FeatureMessages, topology.FeatureBackup}},
 		{resident[topology.ModuleNodePulse], []topology.Feature{topology.FeaturePulse, topology.FeatureRepairs}},
 		{resident[topology.ModuleNodeRepair], []topology.Feature{topology.FeatureRepairs}},

@@ -90,8 +90,9 @@ func (c *Cluster) watermarkBytes() float64 {
 }
 
 const (
-	// DefaultErlangPorts and DefaultErlangProcesses are the limits that RabbitMQ's start script sets.
-	DefaultErlangPorts     = 1 << 16
+	// DefaultErlangPorts is the limit on Erlang ports that RabbitMQ's start script sets.
+	DefaultErlangPorts = 1 << 16
+	// DefaultErlangProcesses is the limit on Erlang processes that RabbitMQ's start script sets.
 	DefaultErlangProcesses = 1 << 20
 	// maxErlangProcesses is the highest limit that Erlang accepts.
 	maxErlangProcesses = 1<<27 - 1

@@ -44,7 +44,9 @@ func TestLimitsFollowTheMemoryLimit(t *testing.T) {
 }
 
 func TestErlangLimitsLetANodeReachItsOtherLimits(t *testing.T) {
-	c := Cluster{Config: Config{MemoryLimit: "1GiB", MemoryHighWatermark: 0.6, ConnectionMax: DefaultConnectionMax}}
+	c := Cluster{Config: Config{
+		MemoryLimit: "1GiB", MemoryHighWatermark: 0.6, ConnectionMax: DefaultConnectionMax,
+	}}
 	assert.Greater(t, c.ChannelMax(), ChannelsPerConnection*c.ConnectionMax)
 	assert.Equal(t, DefaultErlangPorts, c.ErlangPorts())
 	assert.Equal(t, DefaultErlangProcesses, c.ErlangProcesses())

@@ -109,7 +109,7 @@ func (s *LiveState) usesOfLostPlugins(
 	return nil, nil
 }
 
-// pluginNamePattern matches the name of a plugin in the file enabled_plugins, which is a list of Erlang atoms.
+// pluginNamePattern matches the name of a plugin in enabled_plugins, which is a list of Erlang atoms.
 var pluginNamePattern = regexp.MustCompile(`\w+`)
 
 func pluginsIn(file string) []string { return pluginNamePattern.FindAllString(file, -1) }
@@ -126,8 +126,8 @@ func pluginsInUse(n topology.Node, uses []pluginUse) error {
 		plugins = append(plugins, use.Plugin)
 	}
 	plugins = slices.Compact(plugins)
-	lines = append(lines, fmt.Sprintf("A new container only has the plugins in warren:plugins, so add %s there. "+
-		"To remove a plugin, first delete or disconnect what uses it. To remove it regardless, first run "+
+	lines = append(lines, fmt.Sprintf("A new container only has the plugins in warren:plugins, so add %s "+
+		"there. To remove a plugin, first delete or disconnect what uses it. To remove it regardless, first run "+
 		"`rabbitmq-plugins disable %s` on every node", english.List(plugins), strings.Join(plugins, " ")))
 	return errors.New(strings.Join(lines, "\n"))
 }

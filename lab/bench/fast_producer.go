@@ -18,8 +18,8 @@ const (
 	rowStockWAL = "500,000 entries"
 	// fastProducerTime is how long each cluster is measured, at a scale of 1.
 	fastProducerTime = 5 * time.Minute
-	// fastProducerTurns is the number of turns into which that time is divided, so that other load on the machine
-	// affects both clusters. A turn must be long enough to fill and flush a write-ahead log.
+	// fastProducerTurns is the number of turns into which that time is divided, so that other load on the
+	// machine affects both clusters. A turn must be long enough to fill and flush a write-ahead log.
 	fastProducerTurns = 10
 	// memoryAlarmMessage is part of the line that every node logs when any node raises a memory alarm.
 	memoryAlarmMessage = "memory resource limit alarm set on node"

@@ -48,26 +48,25 @@ init(_Channel) -> persistent_term:get(?MODULE).
 
 intercept({'channel.open', _} = Method, Content, Limit) ->
     %% An operator's own value of channel_max_per_node applies exactly as RabbitMQ documents it.
-    case application:get_env(rabbit, channel_max_per_node, Limit) of
-        Limit -> check(Limit);
-        _ -> ok
-    end,
-    {Method, Content};
+    case application:get_env(rabbit, channel_max_per_node, Limit) =:= Limit andalso refusal(Limit) of
+        false -> {Method, Content};
+        Error -> Error
+    end;
 intercept(Method, Content, _) ->
     {Method, Content}.
 
-%% The table already contains the channel that is being opened.
-check(Limit) ->
+%% refusal returns the error that closes the connection, or false. The table already contains the new channel.
+refusal(Limit) ->
     Used = ets:info(channel_created, size) - 1,
     Free = Limit - Used,
     case Free < Limit div ?RESERVE_DIVISOR andalso other_channels_of_connection() of
         Own when is_integer(Own), Own * ?ROOM_FOR_OTHERS >= Free ->
-            rabbit_misc:protocol_error(not_allowed,
+            rabbit_misc:amqp_error(not_allowed,
                 "this connection has ~b channels, and the node has ~b of at most ~b. The rest is reserved for "
                 "connections with fewer channels. Close unused channels, or raise warren:memoryLimit",
-                [Own, Used, Limit]);
+                [Own, Used, Limit], none);
         _ ->
-            ok
+            false
     end.
 
 %% A connection monitors each of its channels. It may have ended, or be a plugin's connection on another node.

@@ -17,6 +17,9 @@
 
 %% The time between two inspections, in milliseconds.
 -define(INTERVAL, 2000).
+%% A virtual host that is not running is checked this many more times, at this interval in milliseconds.
+-define(RECHECKS, 20).
+-define(RECHECK_INTERVAL, 50).
 %% The timeout for a query of another node, in milliseconds.
 -define(PEER_TIMEOUT, 2000).
 %% How long the names of the local replicas are cached, in seconds.
@@ -161,11 +164,17 @@ is_recovering(Server) ->
 
 stopped_queue_replica(Queue, Server) ->
     {resource, VHost, queue, Name} = amqqueue:get_name(Queue),
-    Problem = #{kind => 'replica-stopped', id => atom_to_binary(Server), vhost => VHost, name => Name},
+    Problem = #{kind => 'replica-stopped', vhost => VHost, name => Name},
+    %% The UID tells apart successive queues with the same name.
+    ID = recorded_uid(Queue, atom_to_binary(Server)),
     case {whereis(Server), local_data(Queue)} of
-        {undefined, {ok, UID}} -> Problem#{id := UID, repair => restarter(quorum_queues, Server)};
-        {undefined, none} -> Problem#{id := recorded_uid(Queue, atom_to_binary(Server)), noData => true};
-        {Pid, _} -> Problem#{process => text("~w", [Pid]), obstacle => <<"it keeps crashing while it reads its log">>}
+        {undefined, {ok, UID}} ->
+            Problem#{id => UID, repair => restarter(quorum_queues, Server)};
+        {undefined, none} ->
+            Problem#{id => ID, noData => true};
+        {Pid, _} ->
+            Problem#{id => <<"recovering ", ID/binary>>, process => text("~w", [Pid]),
+                     obstacle => <<"it keeps crashing while it reads its log">>}
     end.
 
 %% local_data returns the UID of the local replica. It returns none if the replica has no files, or if they
@@ -193,8 +202,18 @@ server(Queue) -> element(1, amqqueue:get_pid(Queue)).
 restarter(System, Server) -> fun() -> ra:restart_server(System, {Server, node()}) end.
 
 stopped_vhosts(MissingReplicas) ->
-    [stopped_vhost(VHost, MissingReplicas)
-     || VHost <- rabbit_vhost:list_names(), not rabbit_vhost_sup_sup:is_vhost_alive(VHost)].
+    [stopped_vhost(VHost, MissingReplicas) || VHost <- staying_stopped(rabbit_vhost:list_names(), ?RECHECKS)].
+
+%% A virtual host is not running while it is being created either, and it has no UID. If a client keeps creating and
+%% deleting one, successive inspections could mistake it for a stopped one, unless they watch it for a while.
+staying_stopped(VHosts, Rechecks) ->
+    case [V || V <- VHosts, not rabbit_vhost_sup_sup:is_vhost_alive(V), rabbit_vhost:exists(V)] of
+        [_ | _] = Stopped when Rechecks > 0 ->
+            timer:sleep(?RECHECK_INTERVAL),
+            staying_stopped(Stopped, Rechecks - 1);
+        Stopped ->
+            Stopped
+    end.
 
 %% When a virtual host starts, RabbitMQ replaces each replica that has no data with an empty voter, which could
 %% help to elect a leader that lacks confirmed messages.

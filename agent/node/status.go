@@ -153,8 +153,8 @@ func (a *Agent) status() peer.Status {
 		HasData: a.data.initialized(), ClusterID: origin.ClusterID, Version: origin.Version,
 		QueuesStopped: health.queuesStopped(), FreeDisk: a.data.freeDisk(),
 		Serving: health.serving(), Impairment: health.Inspection.impairment(),
-		Connections: health.Inspection.Connections,
-		Problems:    problems[:min(len(problems), peer.MaxProblems)], Repairs: repairs,
+		Connections: health.Inspection.Connections, InspectionExpired: health.Inspection.Expired,
+		Problems: problems[:min(len(problems), peer.MaxProblems)], Repairs: repairs,
 		Hazards: health.Inspection.hazards(a.store.lastDiskError()),
 	}
 	return status

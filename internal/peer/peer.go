@@ -66,6 +66,9 @@ type Node struct {
 	FreeDisk int64 `json:"freeDisk,omitempty"`
 	// Serving is true if RabbitMQ is running and responding, is not drained, and is part of a majority.
 	Serving bool `json:"serving,omitempty"`
+	// InspectionExpired is true if the node has not reported on itself recently. Connections, Impairment and
+	// Problems are then incomplete.
+	InspectionExpired bool `json:"inspectionExpired,omitempty"`
 	// Connections is the number of client connections that the node had a few seconds ago.
 	Connections int `json:"connections,omitempty"`
 	// Impairment describes the clients that the node cannot serve nevertheless.

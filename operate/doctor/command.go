@@ -134,8 +134,7 @@ func evalCommand(node NodeStatus, expression string) string {
 // Unlike `rabbitmqctl restart_vhost`, node_repair never replaces a replica that has no data with an empty
 // voter, and never starts a replica of an earlier queue with the same name.
 func (e *Examination) restartStoppedCommands(n NodeStatus) []string {
-	isRepairs := func(f topology.FeatureFailure) bool { return f.Feature == topology.FeatureRepairs }
-	if slices.ContainsFunc(e.Status.DisabledFeatures, isRepairs) {
+	if e.Status.isDisabled(topology.FeatureRepairs) {
 		return e.restartAsLastResort(n) // The node does not have the module.
 	}
 	return []string{

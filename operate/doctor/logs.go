@@ -46,7 +46,8 @@ var (
 	fatalLine = regexp.MustCompile(`^(agent: |panic: |fatal error: |\w+_alloc: |Kernel pid terminated|` +
 		`Runtime terminating during boot|Exception during startup|Error during startup)`)
 	// requestedExit matches the lines of an exit that the agent or `rabbitmqctl stop` has asked for.
-	requestedExit = regexp.MustCompile(`agent: restarting the node|RabbitMQ is asked to stop`)
+	requestedExit = regexp.MustCompile(
+		`^agent: restarting the node|^([^<]*<[\d.]+> |\{[^\\]*"msg":")RabbitMQ is asked to stop`)
 )
 
 // addLoggedErrors counts the client errors in a log whose lines begin with the engine's timestamps. It

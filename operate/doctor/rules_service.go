@@ -66,8 +66,7 @@ var clientRules = []rule[clientFailure]{
 		// This is a warning, because the limit does what it was set for.
 		kind: "limit-reached", isWarning: true, skipsRemainingRules: true,
 		check: func(s *Status, f clientFailure) string {
-			return reportIf(f.mentions("limit") && !f.mentions("node connection limit", "on node", "in cluster"),
-				"%s%s", f, s.topUsers())
+			return reportIf(tenantLimit.MatchString(f.reason), "%s%s", f, s.topUsers())
 		},
 		explain: func(e *Examination, f clientFailure) (string, []string) {
 			return "RabbitMQ refuses clients that would exceed a limit of their user or virtual host.", []string{
@@ -85,7 +84,7 @@ var clientRules = []rule[clientFailure]{
 		},
 		isExplainedBy: explainsFailure,
 		check: func(s *Status, f clientFailure) string {
-			return f.String() + reportIf(f.mentions("limit"), "%s", s.topUsers())
+			return f.String() + reportIf(f.reachedLimit(), "%s", s.topUsers())
 		},
 		explain: func(e *Examination, f clientFailure) (string, []string) {
 			return "The doctor connected as an application does, and was not served.", e.clientFix(f)
@@ -100,6 +99,20 @@ func (f clientFailure) String() string {
 // mentions reports whether the reason for the failure contains any of the texts.
 func (f clientFailure) mentions(texts ...string) bool {
 	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(f.reason, text) })
+}
+
+// tenantLimit matches RabbitMQ's reasons for refusing a client at a limit of its user or virtual host.
+var tenantLimit = regexp.MustCompile(
+	`(': |user )connection limit \(\d+\) is reached|maximum allowed user limit|queue limit in vhost '`)
+
+// reachedLimit reports whether the reason for the failure is one of nodeLimits.
+func (f clientFailure) reachedLimit() bool {
+	for _, pattern := range nodeLimits {
+		if pattern.MatchString(f.reason) {
+			return true
+		}
+	}
+	return false
 }
 
 // explainsFailure reports whether a problem concerns the node, user or virtual host of a failed test
@@ -117,7 +130,7 @@ func explainsFailure(s *Status, f clientFailure, cause Problem) bool {
 	case RaftSystemStopped, "system-replica-stopped":
 		return sameNode
 	default:
-		return sameNode && !f.mentions("limit", "refused for user", "password", "ACCESS_REFUSED")
+		return sameNode && !f.reachedLimit() && !f.mentions("refused for user", "password", "ACCESS_REFUSED")
 	}
 }
 
@@ -157,7 +170,7 @@ func (e *Examination) clientFix(f clientFailure) []string {
 	switch {
 	case f.mentions("' is down") && i >= 0:
 		return e.restartVHostCommands(nodes[0], f.vhost)
-	case f.mentions("limit", "' is down", "has blocked"):
+	case f.mentions("' is down", "has blocked"):
 		return []string{logs}
 	case f.mentions("refused for user", "password", "ACCESS_REFUSED", "not found"):
 		return []string{

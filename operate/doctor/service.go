@@ -77,11 +77,33 @@ func (s *Status) setService(checked service) {
 	s.service = checked
 	s.service.unchecked = slices.Clone(checked.unchecked)
 	for _, n := range s.Nodes {
-		if n.AMQP && n.Agent == nil {
-			s.service.unchecked = append(s.service.unchecked, "query the agent of "+n.Name)
+		if reason := s.agentGap(n); reason != "" {
+			s.service.unchecked = append(s.service.unchecked, reason)
 		}
 	}
 	slices.Sort(s.service.unchecked)
+}
+
+// agentGap describes what a serving node's agent should know, but does not. It returns "" if there is no gap.
+func (s *Status) agentGap(n NodeStatus) string {
+	// Warren's modules only start after the node has booted.
+	const startSeconds = 120
+	switch {
+	case !n.AMQP:
+		return ""
+	case n.Agent == nil:
+		return "query the agent of " + n.Name
+	case n.agentReport().InspectionExpired && n.UptimeSeconds > startSeconds && !s.isDisabled(topology.FeatureRepairs):
+		return "tell whether the replicas on " + n.Name + " are running, because its agent has had no report " +
+			"from the node for a minute. The node may hang, or have too many queues for warren:memoryLimit"
+	}
+	return ""
+}
+
+// isDisabled reports whether a feature has failed the self-test.
+func (s *Status) isDisabled(feature topology.Feature) bool {
+	return slices.ContainsFunc(s.DisabledFeatures,
+		func(f topology.FeatureFailure) bool { return f.Feature == feature })
 }
 
 // serviceCheck collects the results of the service checks, which can run concurrently.

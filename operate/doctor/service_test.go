@@ -73,6 +73,8 @@ func serviceDiagnosisTests() []diagnosisTest {
 	}
 	return []diagnosisTest{
 		{"client-check-failed", "something new", "warren logs", rabbit2Refuses("something new")},
+		{"client-check-failed", "rate-limiter", "--restore-users",
+			rabbit2Refuses("access to vhost 'rate-limiter' refused for user 'app'")},
 		{"client-check-failed", "is down", "restart_stopped",
 			rabbit2Refuses("refused for user: vhost '/' is down")},
 		{"client-check-failed", "password", "warren declare --restore-users",
@@ -192,6 +194,12 @@ func TestCheckThatCouldNotRunHasNotPassed(t *testing.T) {
 	assert.True(t, status.Healthy())
 	status.setService(service{unchecked: []string{"look inside rabbit1"}})
 	assert.False(t, status.Healthy())
+	status.Nodes[0].Agent.Node = &peer.Node{InspectionExpired: true}
+	status.setService(service{})
+	assert.True(t, status.Healthy(), "the node has only just booted")
+	status.Nodes[0].UptimeSeconds = 3600
+	status.setService(service{})
+	assert.False(t, status.Healthy())
 	status.Nodes[0].Agent = nil
 	status.setService(service{})
 	assert.False(t, status.Healthy())
@@ -225,7 +233,7 @@ func TestOnlyAnExitThatNobodyAskedForIsACrash(t *testing.T) {
 		asked   = "T 2027-01-02 03:04:05 [info] <0.9.0> RabbitMQ is asked to stop...\n"
 		backup  = "T level=INFO msg=\"stopping for a backup\"\n" + asked
 		repair  = "T agent: restarting the node as a repair: vm-frozen\n"
-		forged  = "T 2027-01-02 03:04:05 [error] <0.9.0> PLAIN login refused: user 'agent: level=error'\n"
+		forged  = "T 2027-01-02 03:04:05 [error] <0.9.0> PLAIN login refused: user 'agent: RabbitMQ is asked to stop'\n"
 	)
 	for log, reason := range map[string]string{
 		"": "", backup: "", backup + backup + backup: "", repair: "", asked + crashed: "", forged: "",

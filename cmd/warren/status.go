@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/internal/terminal"
-	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 )
@@ -130,8 +129,10 @@ func watchStatus(
 			return err
 		}
 		// The pause begins after the refresh, so that a large cluster is not observed without a break.
-		if wait.Sleep(ctx, interval) != nil {
+		select {
+		case <-ctx.Done():
 			return nil
+		case <-time.After(interval):
 		}
 	}
 }

@@ -103,7 +103,8 @@ func (c *Client) raftAt(ctx context.Context, node, path string) (RaftGroups, err
 type QueueCounts struct{ Messages, Unacknowledged, Consumers int }
 
 // QueueCountsPath is the path of the metrics that [ParseQueueCounts] reads. A node serves them from its own
-// tables, without asking a queue or another node. See https://www.rabbitmq.com/docs/prometheus#detailed-endpoint.
+// tables, without asking a queue or another node.
+// See https://www.rabbitmq.com/docs/prometheus#detailed-endpoint.
 const QueueCountsPath = "/metrics/detailed?family=queue_coarse_metrics&family=queue_consumer_count"
 
 // ParseQueueCounts returns the counts of the queues in a node's metrics. It ignores any other lines.

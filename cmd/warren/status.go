@@ -15,12 +15,14 @@ import (
 	"warren/operate/doctor"
 )
 
-// errUnhealthy makes `warren status` and `warren doctor` exit with status 1 after they have printed a failure.
+// errUnhealthy makes `warren status` and `warren doctor` exit with status 1 after they have printed a
+// failure.
 var errUnhealthy = errors.New("the cluster is not healthy")
 
 // exitStatusHelp explains the exit status that `warren status` and `warren doctor` have in common.
-const exitStatusHelp = `The exit status is 1 if clients are not served, if redundancy is lost, or if that could not be checked.
-Warnings, such as advice or a limit that has been reached, do not affect it.`
+const exitStatusHelp = `The exit status is 1 if clients are not served, if redundancy is lost,
+or if that could not be checked. Warnings, such as advice or a limit that has been reached, do
+not affect it.`
 
 func newStatus(opts *options) *cobra.Command {
 	var watch, measureSpread, listAllQueues bool
@@ -115,7 +117,7 @@ func watchStatus(
 	for {
 		status, err := watcher.Check(ctx)
 		if ctx.Err() != nil {
-			return nil // An interrupt is the normal way to stop watching.
+			return nil //nolint:nilerr // An interrupt is the normal way to stop watching.
 		}
 		if err != nil {
 			return err

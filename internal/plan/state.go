@@ -280,8 +280,8 @@ type Queue struct {
 	Status string `json:"status,omitempty"`
 	// Messages is the queue's message count. It is only known when the warren command observes the cluster.
 	Messages Maybe[int] `json:"messages,omitzero"`
-	// Unacknowledged is how many of the messages are held by consumers, and Consumers is the number of consumers.
-	// Only `warren status` fills them in.
+	// Unacknowledged is how many of the messages are held by consumers, and Consumers is the number of
+	// consumers. Only `warren status` fills them in.
 	Unacknowledged Maybe[int] `json:"unacknowledged,omitzero"`
 	Consumers      Maybe[int] `json:"consumers,omitzero"`
 	// RequestedReplicas is the number of replicas requested by a policy or an argument, or 0 if there is no

@@ -79,9 +79,9 @@ func (a account) isClient() bool {
 	return len(a.permissions) > 0 || !slices.ContainsFunc(a.Tags, isManagementTag)
 }
 
-// addLogins adds the logins that should work: each user's URL, and a login to every other virtual host. It omits
-// the users and virtual hosts with a limit on their clients, because a test could take the last connection from
-// an application.
+// addLogins adds the logins that should work: each user's URL, and a login to every other virtual host. It
+// omits the users and virtual hosts with a limit on their clients, because a test could take the last
+// connection from an application.
 func addLogins(logins []login, accounts []account, vhostLimits map[string]limits) []login {
 	add := func(a account, vhost string) {
 		if len(logins) < maxLogins && !a.Limits.restrictClients() && !vhostLimits[vhost].restrictClients() {
@@ -135,7 +135,9 @@ func tryClients(
 ) []clientFailure {
 	var failures []clientFailure
 	for _, l := range logins {
-		try := func(e endpoint) error { return tryClient(ctx, config, e.url, l, l.sendsMessage && e.acceptsMessage) }
+		try := func(e endpoint) error {
+			return tryClient(ctx, config, e.url, l, l.sendsMessage && e.acceptsMessage)
+		}
 		errs := make([]error, len(endpoints))
 		var wg sync.WaitGroup
 		for i, e := range endpoints {

@@ -100,9 +100,9 @@ type Examination struct {
 // implements it. It is passed in because this package cannot import fault.
 type FindLeftovers func(context.Context, *cluster.Cluster) ([]string, error)
 
-// Examine collects the observations for [Diagnose]. Beyond what [Check] does, it queries every replica, logs in
-// as the applications' users, searches the logs and looks inside each node. Anything that cannot be observed
-// because of a problem in the cluster becomes a finding.
+// Examine collects the observations for [Diagnose]. Beyond what [Check] does, it queries every replica,
+// logs in as the applications' users, searches the logs and looks inside each node. Anything that cannot be
+// observed because of a problem in the cluster becomes a finding.
 func Examine(ctx context.Context, c *cluster.Cluster, findLeftovers FindLeftovers) (Examination, error) {
 	e := Examination{Stack: c.Stack(), Network: c.Outputs().Network, EngineOptions: c.EngineOptions()}
 	release, err := awaitTurn(ctx, c)

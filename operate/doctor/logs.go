@@ -28,16 +28,17 @@ type loggedError struct {
 	last   time.Time
 }
 
-// Anybody who can connect, even without credentials, can write to a node's log, for example with a user name. The
-// doctor therefore only repeats fixed phrases of a log, and lines that RabbitMQ's logger cannot have written.
+// Anybody who can connect, even without credentials, can write to a node's log, for example with a user
+// name. The doctor therefore only repeats fixed phrases of a log, and lines that RabbitMQ's logger cannot
+// have written.
 var (
 	// clientError matches the reasons for which RabbitMQ refuses a client or closes its channel.
 	clientError = regexp.MustCompile(`(channel|connection) exception (access_refused|not_found|not_allowed|` +
 		`precondition_failed|resource_error|command_invalid|channel_error|frame_error|unexpected_frame|` +
 		`not_implemented|internal_error)|login refused|refused for user|connection refused:|` +
 		`MQTT connection failed|STOMP login failed|missed heartbeats from client|(SERVER|CLIENT) ALERT: Fatal`)
-	// routineError matches errors that are part of normal operation: a client that tests whether something exists
-	// or is in use.
+	// routineError matches errors that are part of normal operation: a client that tests whether something
+	// exists or is in use.
 	routineError = regexp.MustCompile(`in exclusive use|declare caused a channel exception not_found: no `)
 	// erlangPID matches the ID of an Erlang process.
 	erlangPID = regexp.MustCompile(`<\d+\.\d+\.\d+>`)
@@ -117,8 +118,8 @@ func observeCrash(ctx context.Context, c *cluster.Cluster, name string, conditio
 	return crash
 }
 
-// crashReason returns the last two fatal errors in a log, which are usually RabbitMQ's and the agent's. It returns
-// "" if there are none, or if the last exit was asked for.
+// crashReason returns the last two fatal errors in a log, which are usually RabbitMQ's and the agent's. It
+// returns "" if there are none, or if the last exit was asked for.
 func crashReason(log string) string {
 	var fatal []string
 	requested := false

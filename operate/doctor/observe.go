@@ -37,8 +37,9 @@ func Observe(ctx context.Context, c *cluster.Cluster) (Status, error) {
 // settleTime is how long a queue that is being declared or deleted may look broken.
 const settleTime = 3 * time.Second
 
-// observeSettled is like observeStatus, but looks a second time at queues that have failed although their nodes
-// work. Applications declare and delete queues all the time, and each of those is briefly without a leader.
+// observeSettled is like observeStatus, but looks a second time at queues that have failed although their
+// nodes work. Applications declare and delete queues all the time, and each of those is briefly without a
+// leader.
 func observeSettled(ctx context.Context, c *cluster.Cluster, detail observe.Detail) (Status, error) {
 	status, err := observeStatus(ctx, c, detail)
 	if err != nil {
@@ -355,8 +356,9 @@ func (s *Status) setState(state plan.State, queuesErr error) {
 	}
 }
 
-// markStoppedReplicas marks the replicas as offline that a node's agent reports as stopped. That only applies to
-// replicas that have not been queried, which the list of queues shows as online whenever their node is running.
+// markStoppedReplicas marks the replicas as offline that a node's agent reports as stopped. That only
+// applies to replicas that have not been queried, which the list of queues shows as online whenever their
+// node is running.
 func (s *Status) markStoppedReplicas(n NodeStatus) {
 	for i := range s.Queues {
 		q := &s.Queues[i]

@@ -197,7 +197,8 @@ func (p hungProcess) writesToClient() bool {
 	isSocket := func(function string) bool {
 		return strings.HasPrefix(function, "prim_inet:send") || strings.HasPrefix(function, "tls_sender:")
 	}
-	return p.Module == "rabbit_writer" || p.Module == "rabbit_amqp_writer" || slices.ContainsFunc(p.Stack, isSocket)
+	isWriter := p.Module == "rabbit_writer" || p.Module == "rabbit_amqp_writer"
+	return isWriter || slices.ContainsFunc(p.Stack, isSocket)
 }
 
 func (p hungProcess) isClassicQueue() bool { return p.Queue.Name != "" && p.Module != "ra_server_proc" }

@@ -23,8 +23,8 @@ const (
 	recheckInterval = 30 * time.Second
 )
 
-// Check is like [Observe], but also checks whether a client is served: it logs in as the administrator on each
-// node and each load balancer. Unlike [Examine], it does not look inside the nodes.
+// Check is like [Observe], but also checks whether a client is served: it logs in as the administrator on
+// each node and each load balancer. Unlike [Examine], it does not look inside the nodes.
 func Check(ctx context.Context, c *cluster.Cluster) (Status, error) {
 	return (&Watcher{Cluster: c}).Check(ctx)
 }
@@ -59,8 +59,8 @@ func (w *Watcher) Check(ctx context.Context) (Status, error) {
 	return status, nil
 }
 
-// service contains the results of the checks of whether clients are served. [Check] only fills in failures and
-// unchecked.
+// service contains the results of the checks of whether clients are served. [Check] only fills in failures
+// and unchecked.
 type service struct {
 	failures []clientFailure
 	// inspections contains the results of warren_doctor.erl, by the name of the node.
@@ -88,12 +88,13 @@ func (s *Status) setService(checked service) {
 func (s *Status) agentGap(n NodeStatus) string {
 	// Warren's modules only start after the node has booted.
 	const startSeconds = 120
+	isInspected := n.UptimeSeconds > startSeconds && !s.isDisabled(topology.FeatureRepairs)
 	switch {
 	case !n.AMQP:
 		return ""
 	case n.Agent == nil:
 		return "query the agent of " + n.Name
-	case n.agentReport().InspectionExpired && n.UptimeSeconds > startSeconds && !s.isDisabled(topology.FeatureRepairs):
+	case isInspected && n.agentReport().InspectionExpired:
 		return "tell whether the replicas on " + n.Name + " are running, because its agent has had no report " +
 			"from the node for a minute. The node may hang, or have too many queues for warren:memoryLimit"
 	}

@@ -13,14 +13,16 @@ import (
 // turnTimeout is how long an examination waits for its turn, and how long it can keep others waiting.
 const turnTimeout = 10 * time.Minute
 
-// turnScript prints a line once it has a lock, and keeps the lock until its input ends or $0 seconds have passed.
+// turnScript prints a line once it has a lock, and keeps the lock until its input ends or $0 seconds have
+// passed.
 const turnScript = `exec 9>/dev/shm/warren-doctor && flock 9 && echo && exec timeout "$0" cat`
 
-// awaitTurn waits until no other examination of the cluster is running. An examination starts command-line tools
-// in the nodes' containers, and a dozen of those at once would use up a node's memory. The turn ends when release
-// is called or this process ends.
+// awaitTurn waits until no other examination of the cluster is running. An examination starts command-line
+// tools in the nodes' containers, and a dozen of those at once would use up a node's memory. The turn ends
+// when release is called or this process ends.
 //
-// The lock is in the first container that can provide it. If there is none, there is no node to protect either.
+// The lock is in the first container that can provide it. If there is none, there is no node to protect
+// either.
 func awaitTurn(ctx context.Context, c *cluster.Cluster) (release func(), err error) {
 	for _, node := range c.Nodes() {
 		if state, err := c.State(ctx, node.Container); err != nil || state != stateRunning {

@@ -47,10 +47,7 @@ survey(_) ->
 %% as a retry, would be in neither copy. The replicas of the dead-letter targets are therefore restarted, so
 %% that they stop after the classic queues.
 keep_replicating(_) ->
-    Classic = [Q || Q <- queues(), type(Q) =:= classic, held(Q)],
-    Targets = lists:usort([
-        rabbit_misc:r(amqqueue:get_vhost(Q), queue, Name) || Q <- Classic, Name <- targets_of(Q)
-    ]),
+    Targets = reachable([Route || Q <- queues(), type(Q) =:= classic, held(Q), Route <- dead_letter_routes(Q)]),
     Restart = fun(Server) ->
         Ref = monitor(process, Server),
         receive
@@ -486,41 +483,41 @@ renew(classic, Q) ->
 %% dead_letter_targets returns, for each given queue, the names of the queues that its dead-lettered
 %% messages can reach.
 dead_letter_targets(Names) ->
-    [lists:usort(targets_of(lookup(Name))) || Name <- Names].
+    [[N || {resource, _, queue, N} = Target <- reachable(dead_letter_routes(lookup(Name))), Target =/= resource(Name)]
+     || Name <- Names].
 
-targets_of(Q) ->
+%% dead_letter_routes returns where a queue sends its dead-lettered messages. A route consists of a queue or an
+%% exchange, and of the routing key, which is undefined if it varies or does not matter.
+dead_letter_routes(Q) ->
     {resource, VHost, queue, _} = Name = amqqueue:get_name(Q),
     Setting = fun(Key) -> rabbit_queue_type_util:args_policy_lookup(Key, fun(_, Argument) -> Argument end, Q) end,
-    Exchange = rabbit_misc:r(VHost, exchange, Setting(<<"dead-letter-exchange">>)),
-    Reached =
-        case {Exchange, Setting(<<"dead-letter-routing-key">>)} of
-            {{resource, _, _, Undefined}, _} when not is_binary(Undefined) ->
-                [];
-            {{resource, _, _, <<>>}, undefined} ->
-                %% The messages keep the routing keys with which they arrived.
-                [rabbit_misc:r(VHost, queue, key(B)) || B <- rabbit_binding:list_for_destination(Name)];
-            {{resource, _, _, <<>>}, Key} ->
-                [rabbit_misc:r(VHost, queue, Key)];
-            {_, Key} ->
-                reachable([Exchange], Key, [])
-        end,
-    [N || {resource, _, queue, N} = Target <- Reached, Target =/= Name, rabbit_amqqueue:exists(Target)].
-
-%% reachable returns everything that can be reached through the bindings of the given exchanges. If the
-%% routing key is known, it skips the bindings of direct exchanges that have a different key.
-reachable([], _, Seen) ->
-    Seen;
-reachable([Name | Rest], Key, Seen) ->
-    case {lists:member(Name, Seen), Name} of
-        {true, _} ->
-            reachable(Rest, Key, Seen);
-        {false, {resource, _, queue, _}} ->
-            reachable(Rest, Key, [Name | Seen]);
-        {false, _} ->
-            AnyKey = Key =:= undefined orelse attempt(fun() -> exchange_type(Name) end) =/= direct,
-            Next = [destination(B) || B <- rabbit_binding:list_for_source(Name), AnyKey orelse key(B) =:= Key],
-            reachable(Next ++ Rest, Key, [Name | Seen])
+    case {Setting(<<"dead-letter-exchange">>), Setting(<<"dead-letter-routing-key">>)} of
+        {Undefined, _} when not is_binary(Undefined) ->
+            [];
+        {<<>>, undefined} ->
+            %% The messages keep the routing keys with which they arrived.
+            [{rabbit_misc:r(VHost, queue, key(B)), undefined} || B <- rabbit_binding:list_for_destination(Name)];
+        {<<>>, Key} ->
+            [{rabbit_misc:r(VHost, queue, Key), undefined}];
+        {Exchange, Key} ->
+            [{rabbit_misc:r(VHost, exchange, Exchange), Key}]
     end.
+
+%% reachable returns the sorted names of the existing queues to which the given routes can lead. It follows each
+%% route once, however many queues share it.
+reachable(Routes) ->
+    Seen = lists:foldl(fun follow/2, #{}, Routes),
+    lists:usort([Name || {{resource, _, queue, _} = Name, _} <- maps:keys(Seen), rabbit_amqqueue:exists(Name)]).
+
+%% If the routing key is known, follow skips the bindings of direct exchanges that have a different key.
+follow({{resource, _, queue, _} = Queue, _}, Seen) ->
+    Seen#{{Queue, undefined} => true};
+follow(Route, Seen) when is_map_key(Route, Seen) ->
+    Seen;
+follow({Exchange, Key} = Route, Seen) ->
+    AnyKey = Key =:= undefined orelse attempt(fun() -> exchange_type(Exchange) end) =/= direct,
+    Next = [{destination(B), Key} || B <- rabbit_binding:list_for_source(Exchange), AnyKey orelse key(B) =:= Key],
+    lists:foldl(fun follow/2, Seen#{Route => true}, Next).
 
 exchange_type(Name) ->
     {ok, X} = rabbit_exchange:lookup(Name),

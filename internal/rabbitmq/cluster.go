@@ -3,6 +3,8 @@ package rabbitmq
 import (
 	"context"
 	"encoding/json"
+	"net/http"
+	"time"
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 	"golang.org/x/sync/errgroup"
@@ -117,6 +119,14 @@ func (c *Client) FeatureFlags(ctx context.Context, node string) ([]FeatureFlag, 
 func (c *Client) EnableFeatureFlag(ctx context.Context, node, name string) error {
 	_, err := c.API(ctx, node).EnableFeatureFlag(name)
 	return err
+}
+
+// exportTimeout limits an export of the definitions, whose size depends on what the clients have created.
+const exportTimeout = time.Minute
+
+// Definitions decodes the cluster's exported definitions into result.
+func (c *Client) Definitions(ctx context.Context, node string, result any) error {
+	return c.Do(ctx, node, exportTimeout, http.MethodGet, "definitions", nil, result)
 }
 
 // globalParameters returns the undecoded values of all global parameters by name.

@@ -188,17 +188,3 @@ func (c *Client) Messages(ctx context.Context, node string) (map[QueueName]int, 
 	}
 	return messages, err
 }
-
-// Consumers returns the consumer count of every queue. The node collects these statistics from its peers,
-// so the request is slow while a peer is frozen.
-func (c *Client) Consumers(ctx context.Context, node string) (map[QueueName]int, error) {
-	var consumers []struct{ Queue QueueName }
-	if err := c.Get(ctx, node, "consumers?columns=queue.vhost,queue.name", &consumers); err != nil {
-		return nil, err
-	}
-	count := map[QueueName]int{}
-	for _, consumer := range consumers {
-		count[consumer.Queue]++
-	}
-	return count, nil
-}

@@ -5,11 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"warren/internal/plan"
 	"warren/internal/rabbitmq"
@@ -48,7 +46,7 @@ type routing struct {
 
 func takeSnapshot(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (snapshot, error) {
 	s := snapshot{node: node.NodeName}
-	err := c.RabbitMQ().Do(ctx, s.node, time.Minute, http.MethodGet, "definitions", nil, &s.rawDefinitions)
+	err := c.RabbitMQ().Definitions(ctx, s.node, &s.rawDefinitions)
 	if err != nil {
 		return snapshot{}, err
 	}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"slices"
 	"time"
@@ -97,19 +98,46 @@ type Queue struct {
 	Progress progress.Func
 }
 
+const (
+	// inspectionMemory is how much of a node's memory [Queue.Inspect] may use, in bytes. RabbitMQ keeps every
+	// message that has been read in its memory until the inspection ends, whether or not it was selected.
+	inspectionMemory = 32 << 20
+	// heldMessageMemory is the memory that a node needs for such a message without its body, in bytes.
+	heldMessageMemory = 1 << 10
+	// maxHeldBody is the size of the largest body that a classic queue also keeps in memory, in bytes.
+	maxHeldBody = 12 << 10
+)
+
 // Inspect calls visit for each selected message. All messages stay in the queue, but their order may
-// change.
+// change. In a long queue, it only examines the messages at the head, and reports that to q.Progress.
 func (q Queue) Inspect(ctx context.Context, s Selection, visit func(messages.Message)) error {
-	if err := q.checkNotStream(ctx); err != nil {
+	return q.scan(ctx, s, inspectionMemory, visit)
+}
+
+// scan calls visit for each selected message, until the messages that it has read take up the given number of
+// bytes in a node's memory.
+func (q Queue) scan(ctx context.Context, s Selection, memory int, visit func(messages.Message)) error {
+	queue, err := q.describe(ctx)
+	if err != nil {
 		return err
 	}
-	count := 0
+	examined, selected := 0, 0
 	return messages.Scan(ctx, q.Broker, q.Name, q.Progress, func(m messages.Message) bool {
+		memory -= heldMessageMemory
+		if queue.Type == topology.ClassicQueue {
+			memory -= min(m.Size, maxHeldBody)
+		}
+		if memory < 0 {
+			q.Progress.Printf("Only the first %d of the %d messages in %s were examined, because reading more "+
+				"would take too much of RabbitMQ's memory.", examined, queue.Ready, queue)
+			return false
+		}
+		examined++
 		if s.matches(m) {
 			visit(m)
-			count++
+			selected++
 		}
-		return s.Count == 0 || count < s.Count
+		return s.Count == 0 || selected < s.Count
 	})
 }
 
@@ -201,7 +229,8 @@ func (q Queue) Delete(
 	}
 	counts := counter{}
 	confirmed := Selection{digests: map[digest]bool{}}
-	err := q.Inspect(ctx, s, func(m messages.Message) {
+	// A deletion must reach every message, so it only stops if a node is about to run short of memory.
+	err := q.scan(ctx, s, math.MaxInt, func(m messages.Message) {
 		counts.add(q.Name, m)
 		confirmed.digests[digestOf(m)] = true
 		confirmed.Count++
@@ -249,7 +278,7 @@ func (q Queue) transfer(
 	if err := s.checkExplicit(); err != nil {
 		return messages.Result{}, err
 	}
-	if err := q.checkNotStream(ctx); err != nil {
+	if _, err := q.describe(ctx); err != nil {
 		return messages.Result{}, err
 	}
 	return messages.Transfer{
@@ -264,13 +293,11 @@ func (q Queue) transfer(
 	}.Run(ctx)
 }
 
-func (q Queue) checkNotStream(ctx context.Context) error {
+// describe returns the queue's counts and settings. It fails for a stream.
+func (q Queue) describe(ctx context.Context) (messages.Queue, error) {
 	queue, err := q.Broker.Describe(ctx, q.Name)
-	if err != nil {
-		return err
+	if err == nil && queue.Type == topology.StreamQueue {
+		err = fmt.Errorf("%s is a stream, and messages cannot be removed from a stream", queue)
 	}
-	if queue.Type == topology.StreamQueue {
-		return fmt.Errorf("%s is a stream, and messages cannot be removed from a stream", queue)
-	}
-	return nil
+	return queue, err
 }

@@ -73,10 +73,6 @@ func TestDeadLetterQueuesAreFound(t *testing.T) {
 		{Name: "dead"}, {Name: "parked"}, {Name: "other"},
 	}
 	var bindings []binding
-	// Every queue is bound to the default exchange under its own name.
-	for _, q := range queues {
-		bindings = append(bindings, binding{Destination: q.Name, DestinationType: "queue", RoutingKey: q.Name})
-	}
 	for _, name := range []string{"parked", "retry"} {
 		bindings = append(bindings,
 			binding{Source: "dlx", Destination: name, DestinationType: "queue", RoutingKey: "any"})

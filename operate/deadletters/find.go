@@ -12,7 +12,7 @@ import (
 	"warren/topology"
 )
 
-// binding is a binding as returned by the management API.
+// binding is a binding in the exported definitions.
 type binding struct {
 	VHost, Source, Destination string
 	DestinationType            string `json:"destination_type"`
@@ -54,17 +54,34 @@ func Find(ctx context.Context, c *cluster.Cluster) ([]rabbitmq.QueueName, error)
 		if err != nil {
 			return nil, err
 		}
-		consumers, err := c.RabbitMQ().Consumers(ctx, node.NodeName)
+		bindings, err := listBindings(ctx, c, node)
 		if err != nil {
 			return nil, err
 		}
-		var bindings []binding
-		if err := c.Get(ctx, node, "bindings", &bindings); err != nil {
-			return nil, err
+		var unconsumed []rabbitmq.QueueName
+		for _, name := range deadLetterQueues(queues, bindings) {
+			queue, err := c.RabbitMQ().QueueWithStats(ctx, node.NodeName, name)
+			if rabbitmq.IsNotFound(err) {
+				continue // The queue has been deleted since it was listed.
+			}
+			if err != nil {
+				return nil, err
+			}
+			if queue.Consumers == 0 {
+				unconsumed = append(unconsumed, name)
+			}
 		}
-		isConsumed := func(q rabbitmq.QueueName) bool { return consumers[q] > 0 }
-		return slices.DeleteFunc(deadLetterQueues(queues, bindings), isConsumed), nil
+		return unconsumed, nil
 	})
+}
+
+// listBindings returns all bindings except those of the default exchange. It takes them from the exported
+// definitions, because RabbitMQ 4.3 sends those piece by piece, whereas it needs 100 MiB of memory to build
+// the management API's list of 15,000 bindings.
+func listBindings(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) ([]binding, error) {
+	var definitions struct{ Bindings []binding }
+	err := c.RabbitMQ().Definitions(ctx, node.NodeName, &definitions)
+	return definitions.Bindings, err
 }
 
 // deadLetterRoute is the exchange and routing key that a queue dead-letters to. The fields hold strings,
@@ -80,10 +97,9 @@ func (r deadLetterRoute) mayMatch(b binding) bool {
 	if r.key == b.RoutingKey {
 		return true
 	}
-	// The default exchange, whose name is empty, needs an exact match. The type of any other exchange is not
-	// known here, so a binding may match if the key varies by message, or if the binding looks like one of a
-	// fanout exchange (an empty key) or of a topic exchange (wildcards).
-	return b.Source != "" && (r.key == nil || b.RoutingKey == "" || strings.ContainsAny(b.RoutingKey, "#*"))
+	// The type of the exchange is not known here, so a binding may match if the key varies by message, or if
+	// the binding looks like one of a fanout exchange (an empty key) or of a topic exchange (wildcards).
+	return r.key == nil || b.RoutingKey == "" || strings.ContainsAny(b.RoutingKey, "#*")
 }
 
 // deadLetterQueues returns the queues in which dead-lettered messages accumulate. These are the dead-letter
@@ -107,7 +123,9 @@ func deadLetterQueues(queues []rabbitmq.Queue, bindings []binding) []rabbitmq.Qu
 	var names []rabbitmq.QueueName
 	for _, q := range queues {
 		isDelayQueue := q.Setting("message-ttl") != nil && q.Setting("dead-letter-exchange") != nil
-		if targets[q.FullName()] && !isDelayQueue && q.Type != topology.StreamQueue {
+		// Every queue is bound to the default exchange, whose name is empty, under its own name.
+		isTarget := targets[q.FullName()] || routes[deadLetterRoute{q.VHost, "", q.Name}]
+		if isTarget && !isDelayQueue && q.Type != topology.StreamQueue {
 			names = append(names, q.FullName())
 		}
 	}

@@ -230,7 +230,7 @@ func (r *transferRun) publish(ctx context.Context, batch []*batchItem) error {
 	if len(publishes) == 0 {
 		return nil
 	}
-	if err := r.To.checkAlarms(ctx, "memory", "disk"); err != nil {
+	if err := r.To.checkAlarms(ctx); err != nil {
 		if errors.Is(err, ErrAlarm) && r.result.removedFromSource() == 0 {
 			return wait.Abort(err) // Nothing has been changed yet.
 		}

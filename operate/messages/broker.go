@@ -109,7 +109,7 @@ var ErrAlarm = errors.New("RabbitMQ accepts no messages during a resource alarm"
 // CheckResources returns an error if the broker has a resource alarm, or if storing the given number of
 // additional bytes on every node would cause a disk alarm.
 func (b *Broker) CheckResources(ctx context.Context, bytes int64) error {
-	if err := b.checkAlarms(ctx, "memory", "disk"); err != nil {
+	if err := b.checkAlarms(ctx); err != nil {
 		return err
 	}
 	var response struct{ Disks []disk }
@@ -123,18 +123,44 @@ func (b *Broker) CheckResources(ctx context.Context, bytes int64) error {
 	return errors.Join(problems...)
 }
 
-// checkAlarms returns an error if there is an alarm for any of the given resources.
-func (b *Broker) checkAlarms(ctx context.Context, resources ...string) error {
+// checkAlarms returns an error if there is a memory or disk alarm.
+func (b *Broker) checkAlarms(ctx context.Context) error {
 	var response struct {
 		Alarms []struct{ Resource, Node string }
 	}
 	if _, err := b.call(ctx, "alarms", nil, nil, &response); err != nil {
 		return err
 	}
-	for _, alarm := range response.Alarms {
-		if slices.Contains(resources, alarm.Resource) {
-			return fmt.Errorf("%w, and %s has a %s alarm. Run `warren doctor` to see how to clear it", ErrAlarm,
-				topology.HostOfNode(alarm.Node), alarm.Resource)
+	if len(response.Alarms) == 0 {
+		return nil
+	}
+	alarm := response.Alarms[0]
+	return fmt.Errorf("%w, and %s has a %s alarm. Run `warren doctor` to see how to clear it", ErrAlarm,
+		topology.HostOfNode(alarm.Node), alarm.Resource)
+}
+
+// errLowMemory indicates that a node is close to a memory alarm, which would block all publishers.
+var errLowMemory = errors.New("is close to its memory high watermark")
+
+// maxMemoryUse is the fraction of its high watermark above which a node counts as close to a memory alarm.
+const maxMemoryUse = 0.9
+
+// checkMemory returns an error if any node is close to a memory alarm.
+func (b *Broker) checkMemory(ctx context.Context) error {
+	var response struct {
+		Nodes []struct {
+			Node string
+			// Use is the node's memory as a fraction of its high watermark.
+			Use float64
+		}
+	}
+	if _, err := b.call(ctx, "memory", nil, nil, &response); err != nil {
+		return err
+	}
+	for _, node := range response.Nodes {
+		if node.Use > maxMemoryUse {
+			return fmt.Errorf("%s %w. Try again later, or raise warren:memoryLimit",
+				topology.HostOfNode(node.Node), errLowMemory)
 		}
 	}
 	return nil

@@ -43,6 +43,7 @@ func TestTransfers(t *testing.T) {
 			}
 			t.Run("messages at the delivery limit", func(t *testing.T) { testMessagesAtTheLimitSurvive(n.forTest(t)) })
 			t.Run("streams", func(t *testing.T) { testStreams(n.forTest(t)) })
+			t.Run("low memory", func(t *testing.T) { testLowMemoryEndsAScan(n.forTest(t)) })
 			t.Run("alarms", func(t *testing.T) { testAlarms(n.forTest(t)) })
 		})
 	}
@@ -404,6 +405,22 @@ func testStreams(n *testNode) {
 		return true
 	}))
 	assert.Equal(n.t, 3000, nextID)
+}
+
+// The messages that a scan has read stay in the node's memory, so it must end before it causes an alarm.
+func testLowMemoryEndsAScan(n *testNode) {
+	const count = 3 * maxBatch
+	from := n.declareQueue("from", topology.ClassicQueue, nil)
+	n.publish(from, count, amqp.Publishing{})
+	scan := func() error { return Scan(n.t.Context(), n.broker, from, nil, func(Message) bool { return true }) }
+	require.NoError(n.t, scan())
+
+	// Lower the watermark to just above the memory that the node uses.
+	require.NoError(n.t, n.exec("rabbitmqctl", "eval", "{Used, _} = vm_memory_monitor:get_memory_use(bytes), "+
+		"vm_memory_monitor:set_vm_memory_high_watermark({absolute, round(1.02 * Used)})."))
+	assert.ErrorIs(n.t, scan(), errLowMemory)
+	require.NoError(n.t, n.exec("rabbitmqctl", "set_vm_memory_high_watermark", "0.6"))
+	n.awaitReady(from, count)
 }
 
 func testAlarms(n *testNode) {

@@ -17,7 +17,7 @@ const (
 	// A batch contains at most maxBatch messages. Its size is also limited to about maxBatchBytes, estimated
 	// from the sizes of earlier messages.
 	maxBatch      = 1000
-	maxBatchBytes = 16 << 20
+	maxBatchBytes = 4 << 20
 	// stallTimeout is how long a batch is retried before the transfer fails.
 	stallTimeout = 3 * time.Minute
 	// requeueTimeout is how long a transfer waits for its unacknowledged messages to be requeued after a node
@@ -268,8 +268,8 @@ func (r *transferRun) readBatch(ctx context.Context) error {
 	}
 	// Messages that are kept stay unacknowledged, and use memory in their queue until the transfer ends.
 	if held := r.readCount - r.result.removedFromSource(); held > maxBatch {
-		err := r.From.checkAlarms(ctx, "memory")
-		if errors.Is(err, ErrAlarm) {
+		err := r.From.checkMemory(ctx)
+		if errors.Is(err, errLowMemory) {
 			return wait.Abort(fmt.Errorf("stopped after reading %d messages, to free their memory: %w", r.readCount,
 				err))
 		}

@@ -129,6 +129,15 @@ handle(<<"describe">>, #{<<"queue">> := Name}, [], Session) ->
 handle(<<"alarms">>, _, [], Session) ->
     Alarms = [#{resource => Resource, node => Node} || {{resource_limit, Resource, Node}, _} <- rabbit_alarm:get_alarms()],
     {#{alarms => Alarms}, [], Session};
+handle(<<"memory">>, _, [], Session) ->
+    %% With a watermark of 0, the ratio is the atom infinity, which compares greater than every number.
+    Nodes = [
+        #{node => Node, use => min(Use, 1)}
+     || Node <- rabbit_nodes:all_running(),
+        Use <- [rpc:call(Node, vm_memory_monitor, get_memory_use, [ratio], ?QUEUE_TIMEOUT)],
+        not is_tuple(Use)
+    ],
+    {#{nodes => Nodes}, [], Session};
 handle(<<"disks">>, _, [], Session) ->
     Ask = fun(Node, Function) -> integer_or_null(rpc:call(Node, rabbit_disk_monitor, Function, [], ?QUEUE_TIMEOUT)) end,
     Disks = [
@@ -675,6 +684,7 @@ self_test(#{quorum := Quorum, stream := Stream, classic := Classic}) ->
     end,
     {#{alarms := Alarms}, [], _} = handle(<<"alarms">>, #{}, [], Session()),
     true = is_list(Alarms),
+    {#{nodes := [#{use := _}]}, [], _} = handle(<<"memory">>, #{}, [], Session()),
     {#{disks := [#{limit := DiskLimit}]}, [], _} = handle(<<"disks">>, #{}, [], Session()),
     true = is_integer(DiskLimit),
 

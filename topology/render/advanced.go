@@ -64,10 +64,15 @@ func ErlangArgs(c *topology.Cluster) string {
 	return strings.Join(append(args, InterNodeArgs(c)...), " ")
 }
 
+// smallVMArgs give an Erlang VM small tables of processes and ports, and no allocators of its own. A tool runs
+// in its node's container, and counts towards that container's memory limit. With these flags, it needs 46
+// MiB instead of 76 (measured with RabbitMQ 4.3).
+const smallVMArgs = "+P 4096 +Q 1024 +Mea min"
+
 // ToolArgs renders [topology.ToolArgsVariable], which contains the flags for the Erlang virtual machines of
 // RabbitMQ's command-line tools.
 func ToolArgs(c *topology.Cluster) string {
-	return strings.Join(append(InterNodeArgs(c), topology.NoBusyWaitArgs), " ")
+	return strings.Join(append(InterNodeArgs(c), topology.NoBusyWaitArgs, smallVMArgs), " ")
 }
 
 // ErlangModules renders [topology.ModulesVariable], which lists the Erlang modules of Warren that a node

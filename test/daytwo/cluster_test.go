@@ -28,7 +28,9 @@ import (
 )
 
 // TestRollingRestart changes a setting under traffic, which replaces the containers of all nodes one at a
-// time.
+// time. In the short tier, package busy has a rolling restart.
+//
+//cluster:long
 func TestRollingRestart(t *testing.T) {
 	s := livestack.New(t, nil)
 	testRollingRestart(t, s, openHealthy(t, s.MustUp()))

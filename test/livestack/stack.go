@@ -114,6 +114,12 @@ func (s *Stack) Configure(changes map[string]any) {
 	require.NoError(s.t, s.configure(changes))
 }
 
+// WriteFile writes a file to the directory of the stack's project.
+func (s *Stack) WriteFile(name string, content []byte) {
+	s.t.Helper()
+	require.NoError(s.t, os.WriteFile(filepath.Join(s.dir, name), content, 0o600))
+}
+
 // Up deploys the stack. An error includes Pulumi's complete output.
 func (s *Stack) Up(ctx context.Context) (auto.UpResult, error) {
 	s.t.Helper()

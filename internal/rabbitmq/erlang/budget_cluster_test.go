@@ -57,3 +57,21 @@ func TestAnUnboundedInspectionIsStopped(t *testing.T) {
 	require.NoError(t, err)
 	assert.True(t, status.Healthy(), status.Problems())
 }
+
+// Together, the arguments of these queues need more memory than an inspection may use.
+//
+//cluster:long
+//cluster:shared
+func TestLargeArgumentsDoNotUseUpTheBudget(t *testing.T) {
+	c := livetest.Open(t)
+	for i := range 20 {
+		livetest.DeclareQueue(t, c, "large-"+strconv.Itoa(i),
+			map[string]any{"x-queue-type": "classic", "flags": make([]bool, 55_000)})
+	}
+	for _, call := range []erlang.Call{
+		erlang.Node("quorum_groups", nil), erlang.Node("queues_over_limit", nil), erlang.Replicas("survey", nil),
+		erlang.Doctor("limited_queues", nil), erlang.Doctor("crashed_queues", nil),
+	} {
+		assert.NoError(t, c.Call(t.Context(), c.Nodes()[0], call, nil))
+	}
+}

@@ -129,7 +129,7 @@ elections() ->
 stopped_replicas() ->
     case rabbit_maintenance:is_being_drained_local_read(node()) of
         true -> 0;
-        false -> length([Q || Q <- rabbit_amqqueue:list_local_quorum_queues(),
+        false -> length([Q || Q <- warren_budget:local_quorum_queues(),
                               whereis(element(1, amqqueue:get_pid(Q))) =:= undefined])
     end.
 

@@ -147,7 +147,7 @@ stopped_queue_replicas(Cache) ->
         [true] ->
             [];
         _ ->
-            Replicas = [{Queue, Server} || Queue <- rabbit_amqqueue:list_local_quorum_queues(),
+            Replicas = [{Queue, Server} || Queue <- warren_budget:local_quorum_queues(),
                                            {Server, _} <- [amqqueue:get_pid(Queue)]],
             true = ets:insert(Cache, {servers, Version, [Server || {_, Server} <- Replicas]}),
             [stopped_queue_replica(Queue, Server) || {Queue, Server} <- Replicas, not is_running(Server)]

@@ -5,7 +5,7 @@
 %% module lists it in the attribute actions. An action changes the node, so it must not be ended halfway.
 -module(warren_budget).
 
--export([call/3, run/1, heap_limit/0, self_test/1]).
+-export([call/3, run/1, heap_limit/0, queues/0, local_quorum_queues/0, self_test/1]).
 
 %% An inspection may use a twentieth of the node's memory, and two inspections may run at once.
 -define(MEMORY_SHARE, 20).
@@ -159,9 +159,27 @@ text(Format, Arguments) -> unicode:characters_to_binary(io_lib:format(Format, Ar
 
 now_in_ms() -> erlang:monotonic_time(millisecond).
 
+%%% Staying within the budget
+
+%% queues lists all queues, without any arguments except those for their length limit. A client can give a queue
+%% megabytes of arguments, so that a dozen complete records would use up the budget. Never store such a record.
+queues() ->
+    Keys = [<<"x-max-length">>, <<"x-max-length-bytes">>, <<"x-overflow">>],
+    Keep = fun(Arguments) -> [Found || Key <- Keys, {_, _, _} = Found <- [lists:keyfind(Key, 1, Arguments)]] end,
+    [amqqueue:set_arguments(Queue, Keep(amqqueue:get_arguments(Queue)))
+     || Name <- rabbit_amqqueue:list_names(), {ok, Queue} <- [rabbit_amqqueue:lookup(Name)]].
+
+%% local_quorum_queues is like queues, for the quorum queues that have a member on this node. Since RabbitMQ 4.3,
+%% the members are the keys of a map.
+local_quorum_queues() ->
+    [Queue || Queue <- queues(), amqqueue:get_type(Queue) =:= rabbit_quorum_queue, amqqueue:get_state(Queue) =/= crashed,
+              #{nodes := Members} <- [amqqueue:get_type_state(Queue)],
+              lists:member(node(), if is_map(Members) -> maps:keys(Members); true -> Members end)].
+
 %%% Self-test
 
-self_test(_) ->
+self_test(#{quorum := #{<<"name">> := Name}}) ->
+    [{resource, _, queue, Name}] = [amqqueue:get_name(Queue) || Queue <- local_quorum_queues()],
     true = vm_memory_monitor:get_total_memory() > 0,
     Small = #{bytes => 1 bsl 20, processes => 3, milliseconds => 30000},
     Idle = fun() -> timer:sleep(infinity) end,

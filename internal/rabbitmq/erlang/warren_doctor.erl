@@ -34,7 +34,7 @@ hung_for(Patience) ->
     Hangs = fun({Pid, Request}) -> is_suspended(Pid) orelse gen_server:wait_response(Request, 0) =:= timeout end,
     Asked = [{Pid, Ask(Pid)} || Pid <- processes(), is_suspect(Pid)],
     Hung = lasting(Hangs, Asked, Patience),
-    Queues = maps:from_list([{local_process(Queue), name(Queue)} || Hung =/= [], Queue <- rabbit_amqqueue:list()]),
+    Queues = maps:from_list([{local_process(Queue), name(Queue)} || Hung =/= [], Queue <- warren_budget:queues()]),
     [
         #{pid => text("~w", [Pid]), module => module(Pid), mailbox => Mailbox, suspended => is_suspended(Pid),
           name => text("~ts", [Name]), queue => maps:get(Pid, Queues, #{}),
@@ -162,7 +162,7 @@ limited_queues(_) ->
             deadLettered => metric(Queue, messages_dlx),
             maxLength => limit(Queue, <<"max-length">>), maxBytes => limit(Queue, <<"max-length-bytes">>)
         }
-     || Queue <- rabbit_amqqueue:list(), {Ready, _} <- counts(Queue), rejects_when_full(Queue)
+     || Queue <- warren_budget:queues(), {Ready, _} <- counts(Queue), rejects_when_full(Queue)
     ].
 
 %% counts returns a list with a queue's ready and unacknowledged messages. The list is empty unless this node leads
@@ -208,7 +208,7 @@ crashed_queues(_) ->
 
 sizes(_) ->
     [(name(Queue))#{memory => memory(Queue), disk => disk(amqqueue:get_type(Queue), Queue)}
-     || Queue <- rabbit_amqqueue:list()].
+     || Queue <- warren_budget:queues()].
 
 memory(Queue) ->
     lists:sum([Bytes + metric(Queue, message_bytes_ram)
@@ -343,7 +343,7 @@ lasting_until(Holds, Elements, Deadline) ->
 
 reread(Queue) -> [Current || {ok, Current} <- [rabbit_amqqueue:lookup(amqqueue:get_name(Queue))]].
 
-list(Type) -> [Queue || Queue <- rabbit_amqqueue:list(), amqqueue:get_type(Queue) =:= Type].
+list(Type) -> [Queue || Queue <- warren_budget:queues(), amqqueue:get_type(Queue) =:= Type].
 
 server(Queue) ->
     case amqqueue:get_pid(Queue) of

@@ -341,7 +341,7 @@ is_transferred({answer, {ok, _}}) -> true;
 is_transferred({answer, {migrated, _}}) -> true;
 is_transferred(_) -> false.
 
-queues(Type) -> [Queue || Queue <- rabbit_amqqueue:list(), amqqueue:get_type(Queue) =:= Type].
+queues(Type) -> [Queue || Queue <- warren_budget:queues(), amqqueue:get_type(Queue) =:= Type].
 
 name(Queue) ->
     {resource, VHost, queue, Name} = amqqueue:get_name(Queue),

@@ -54,7 +54,7 @@ is_bound_event_exchange({resource, _, _, Name} = Exchange) ->
 queues(Modules) ->
     [object(amqqueue:get_name(Queue))
      || registered(queue, Modules) =/= [],
-        Queue <- rabbit_amqqueue:list(),
+        Queue <- warren_budget:queues(),
         lists:member(amqqueue:get_type(Queue), Modules)].
 
 %% Shovels and federation upstreams are parameters.

@@ -30,7 +30,8 @@
 %% queue had confirmed when the survey began. A replica that does not catch up in time is marked as behind.
 survey(_) ->
     ok = rabbit_khepri:fence(?CATCH_UP),
-    Marks = each(fun(Q) -> {Q, attempt(fun() -> committed(type(Q), Q) end)} end, [Q || Q <- queues(), held(Q)]),
+    Held = [Q || Q <- durable(warren_budget:queues()), held(Q)],
+    Marks = each(fun(Q) -> {Q, attempt(fun() -> committed(type(Q), Q) end)} end, Held),
     Deadline = erlang:monotonic_time(millisecond) + ?CATCH_UP,
     Describe = fun({Q, Mark}) ->
         Has = fun() -> Mark =/= failed andalso attempt(fun() -> has(type(Q), Q, Mark) end) =:= true end,
@@ -540,7 +541,9 @@ lookup(Name) ->
     {ok, Q} = rabbit_amqqueue:lookup(resource(Name)),
     Q.
 
-queues() -> [Q || Q <- rabbit_amqqueue:list(), amqqueue:is_durable(Q), not rabbit_amqqueue:is_exclusive(Q)].
+queues() -> durable(rabbit_amqqueue:list()).
+
+durable(Queues) -> [Q || Q <- Queues, amqqueue:is_durable(Q), not rabbit_amqqueue:is_exclusive(Q)].
 
 name(Q) ->
     {resource, VHost, queue, Name} = amqqueue:get_name(Q),

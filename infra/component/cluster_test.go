@@ -313,7 +313,7 @@ func TestCommandLineToolsDoNotBusyWait(t *testing.T) {
 	containers := declare(t, &enginetest.Fake{}, topology.Config{}).OfType(pulumitest.Container)
 	for _, name := range []string{"rabbit1", "rabbit1-join", "reconcile"} {
 		assert.Contains(t, pulumitest.Plain(containers[name].Inputs["envs"]),
-			"RABBITMQ_CTL_ERL_ARGS=+sbwt none +sbwtdcpu none +sbwtdio none +P 4096 +Q 1024 +Mea min", name)
+			"RABBITMQ_CTL_ERL_ARGS=+sbwt none +sbwtdcpu none +sbwtdio none +P 4096 +Q 1024 +S 1:1", name)
 	}
 }
 

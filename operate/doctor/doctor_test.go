@@ -176,7 +176,7 @@ func diagnosisTests() []diagnosisTest {
 			func(e *examinationFixture) {
 				addStrayMember(e, true)
 			}},
-		{"management-login-failed", "rabbit2", "pulumi stack output password --show-secrets --stack test | " +
+		{"management-login-failed", "rabbit2", "warren output password --stack test | " +
 			"docker exec -i warren-test-rabbit2 rabbitmqctl change_password admin",
 			func(e *examinationFixture) {
 				takeDownRabbit2(e, "running", true)

@@ -196,9 +196,7 @@ var nodeRules = []rule[NodeStatus]{
 				}
 			}
 			admin := e.Status.Username
-			pipePassword := shellCommand("pulumi", "stack", "output", "password", "--show-secrets", "--stack",
-				e.Stack) +
-				" | "
+			pipePassword := shellCommand("warren", "output", "password", "--stack", e.Stack) + " | "
 			explanation := "The node rejects the administrator's username or password, so clients that use the " +
 				"stack's AMQP URLs are rejected too. Either the user was changed with rabbitmqctl, or a deployment " +
 				"with a new password was refused or interrupted before it reached the node."
@@ -208,7 +206,8 @@ var nodeRules = []rule[NodeStatus]{
 				"# If the password was changed by mistake, reset it to the stack's password:",
 				pipePassword + shellCommand("docker", "exec", "-i", n.Container, "rabbitmqctl", "change_password", admin),
 				"# If the password was changed on purpose, store it in the stack (you are prompted for it), and deploy:",
-				shellCommand("pulumi", "config", "set", "--secret", "warren:adminPassword", "--stack", e.Stack),
+				shellCommand("warren", "pulumi", "config", "set", "--secret", "warren:adminPassword", "--stack",
+					e.Stack),
 				e.upCommand(),
 				"# If the user was deleted, recreate it:",
 				pipePassword + shellCommand("docker", "exec", "-i", n.Container, "rabbitmqctl", "add_user", admin),

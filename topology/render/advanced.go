@@ -64,10 +64,10 @@ func ErlangArgs(c *topology.Cluster) string {
 	return strings.Join(append(args, InterNodeArgs(c)...), " ")
 }
 
-// smallVMArgs give an Erlang VM small tables of processes and ports, and no allocators of its own. A tool runs
-// in its node's container, and counts towards that container's memory limit. With these flags, it needs 46
-// MiB instead of 76 (measured with RabbitMQ 4.3).
-const smallVMArgs = "+P 4096 +Q 1024 +Mea min"
+// smallVMArgs give an Erlang VM small tables of processes and ports, and one scheduler. A tool runs in its
+// node's container, and counts towards that container's memory limit. These flags save about a third of its
+// memory. Turning off the allocators or their caches would save more, but makes a tool twice as slow.
+const smallVMArgs = "+P 4096 +Q 1024 +S 1:1"
 
 // ToolArgs renders [topology.ToolArgsVariable], which contains the flags for the Erlang virtual machines of
 // RabbitMQ's command-line tools.

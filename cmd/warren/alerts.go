@@ -58,7 +58,7 @@ func (s firingAlerts) Print(out io.Writer, now time.Time) error {
 		text.WriteString("\n")
 		for _, a := range s.Firing {
 			line := fmt.Sprintf("%s (%s, for %s): %s", a.Name, a.Severity,
-				now.Sub(a.Since).Round(time.Second), a.Summary)
+				max(0, now.Sub(a.Since)).Round(time.Second), a.Summary)
 			fmt.Fprintf(&text, "ALERT    %s\n", terminal.Escape(line))
 		}
 	}

@@ -44,7 +44,7 @@ type size struct {
 	backlog, unacknowledged, deadLetters int
 }
 
-// TestBusyClusterSmall has everything that TestBusyClusterFull has, in numbers that fit the short tier.
+// TestBusyClusterSmall has everything that the next two tests have, in numbers that fit the short tier.
 func TestBusyClusterSmall(t *testing.T) {
 	testBusyCluster(t, size{
 		tenants: 3, subscribers: 20, devices: 200,
@@ -52,14 +52,26 @@ func TestBusyClusterSmall(t *testing.T) {
 	})
 }
 
-// TestBusyClusterFull has 100 virtual hosts, 1,000 queues, 15,000 bindings, 5,000 channels and more than a
-// million messages, all at the same time.
+// TestBusyClusterWithManyClients has 100 virtual hosts, 1,000 queues, 15,000 bindings and 5,000 channels.
 //
 //cluster:long
 //cluster:alone
-func TestBusyClusterFull(t *testing.T) {
+func TestBusyClusterWithManyClients(t *testing.T) {
 	testBusyCluster(t, size{
 		tenants: 100, subscribers: 300, devices: 15_000,
+		backlog: 10_000, unacknowledged: 2_000, deadLetters: 2_000,
+	})
+}
+
+// TestBusyClusterWithManyMessages has a backlog of a million messages, and 100,000 unacknowledged messages.
+// Together with the clients of the previous test, they would raise memory alarms at the default limit even
+// if no command ran.
+//
+//cluster:long
+//cluster:alone
+func TestBusyClusterWithManyMessages(t *testing.T) {
+	testBusyCluster(t, size{
+		tenants: 3, subscribers: 20, devices: 200,
 		backlog: 1_000_000, unacknowledged: 100_000, deadLetters: 50_000,
 	})
 }

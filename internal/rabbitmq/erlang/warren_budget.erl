@@ -16,6 +16,8 @@
 -define(TIME, 60000).
 %% The time between two measurements of an inspection's memory, in milliseconds.
 -define(INTERVAL, 10).
+%% The number of those intervals without a new process, after which none is taken to be left.
+-define(QUIET_INTERVALS, 5).
 
 %% call returns {ok, JSON} with the function's result, or {error, Text}.
 call(Module, Function, Argument) ->
@@ -74,7 +76,12 @@ supervise(Fun, #{bytes := Bytes, milliseconds := Milliseconds} = Budget) ->
     erlang:send_after(?INTERVAL, self(), measure),
     Worker ! start,
     {Outcome, Remaining} = watch([Worker], Budget),
-    kill(Remaining),
+    exit(Worker, kill),
+    false = is_process_alive(Worker),
+    case alive(Remaining) of
+        [] -> kill(alive(spawned_until(erlang:trace_delivered(all))));
+        Descendants -> kill(Descendants)
+    end,
     Outcome.
 
 watch(Processes, #{processes := Max}) when length(Processes) > Max ->
@@ -114,22 +121,34 @@ memory(Pid) ->
             0
     end.
 
-%% kill ends the processes, and then those that they have spawned in the meantime.
-kill(Processes) ->
-    Monitors = [monitor(process, Pid) || Pid <- Processes],
-    _ = [exit(Pid, kill) || Pid <- Processes],
-    _ = [receive {'DOWN', Monitor, _, _, _} -> ok end || Monitor <- Monitors],
-    Delivery = erlang:trace_delivered(all),
-    case spawned_until(Delivery) of
-        [] -> ok;
-        Spawned -> kill(Spawned)
-    end.
+alive(Processes) -> [Pid || Pid <- Processes, is_process_alive(Pid)].
 
+%% spawned_until returns the processes whose trace messages were still on their way.
 spawned_until(Delivery) ->
     receive
         {trace_delivered, all, Delivery} -> [];
         {trace, Pid, spawned, _, _} -> [Pid | spawned_until(Delivery)];
         _ -> spawned_until(Delivery)
+    end.
+
+%% Processes that keep spawning can multiply faster than they are killed. With only one scheduler, this process
+%% always runs before them, because of its priority. The other schedulers pause for a fraction of a second.
+kill([]) ->
+    ok;
+kill(Known) ->
+    _ = erlang:system_flag(multi_scheduling, block_normal),
+    _ = [exit(Pid, kill) || Pid <- Known],
+    kill_spawned(?QUIET_INTERVALS),
+    erlang:system_flag(multi_scheduling, unblock_normal).
+
+kill_spawned(0) ->
+    ok;
+kill_spawned(Intervals) ->
+    receive
+        {trace, Pid, spawned, _, _} -> exit(Pid, kill), kill_spawned(?QUIET_INTERVALS);
+        _ -> kill_spawned(Intervals)
+    after ?INTERVAL ->
+        kill_spawned(Intervals - 1)
     end.
 
 exceeded(Format, Limit) -> {error, text("it was stopped because it exceeded its budget of " ++ Format, [Limit])}.

@@ -233,7 +233,7 @@ func TestOnlyAnExitThatNobodyAskedForIsACrash(t *testing.T) {
 		asked   = "T 2027-01-02 03:04:05 [info] <0.9.0> RabbitMQ is asked to stop...\n"
 		backup  = "T level=INFO msg=\"stopping for a backup\"\n" + asked
 		repair  = "T agent: restarting the node as a repair: vm-frozen\n"
-		forged  = "T 2027-01-02 03:04:05 [error] <0.9.0> PLAIN login refused: user 'agent: RabbitMQ is asked to stop'\n"
+		forged  = "T 03:04:05 [error] <0.9.0> PLAIN login refused: user 'agent: RabbitMQ is asked to stop'\n"
 	)
 	for log, reason := range map[string]string{
 		"": "", backup: "", backup + backup + backup: "", repair: "", asked + crashed: "", forged: "",

@@ -121,7 +121,8 @@ func connectSTOMP(t *testing.T, out topology.Outputs, node int) io.Closer {
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp",
 		fmt.Sprintf("127.0.0.1:%d", out.ProtocolPorts["stomp"][node]))
 	require.NoError(t, err)
-	logIn(t, conn, fmt.Sprintf("CONNECT\nlogin:%s\npasscode:%s\n\n\x00", out.Username, out.Password), "CONNECTED")
+	logIn(t, conn, fmt.Sprintf("CONNECT\nlogin:%s\npasscode:%s\n\n\x00", out.Username, out.Password),
+		"CONNECTED")
 	return conn
 }
 

@@ -116,8 +116,8 @@ func TestAChannelLeakOnlyHarmsTheLeakingClient(t *testing.T) {
 	}
 }
 
-// containerURL returns the AMQP URL of the first node's container. Docker's proxy for the published port would
-// run out of file descriptors before the node does.
+// containerURL returns the AMQP URL of the first node's container. Docker's proxy for the published port
+// would run out of file descriptors before the node does.
 func containerURL(t *testing.T, c *cluster.Cluster) string {
 	t.Helper()
 	container, err := c.Inspect(t.Context(), c.Nodes()[0].Container)

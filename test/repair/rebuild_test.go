@@ -199,8 +199,8 @@ func awaitConnected(t *testing.T, c *cluster.Cluster, peers int) {
 	})
 }
 
-// awaitAllReplicas waits until every quorum queue has a voter on every node, no rebuild is unfinished, and the
-// load balancer uses all nodes.
+// awaitAllReplicas waits until every quorum queue has a voter on every node, no rebuild is unfinished, and
+// the load balancer uses all nodes.
 func awaitAllReplicas(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	const check = `[] = [

@@ -175,7 +175,8 @@ func testNoMajority(t *testing.T, c *cluster.Cluster) {
 	crashReplica(t, c, rabbit2, "unrelated")
 	requireAllMessages(t, c, rabbit2, "unrelated")
 
-	eval(t, c, rabbit1, `ok = rabbit_quorum_queue:force_shrink_member_to_current_member(<<"/">>, <<"minority">>).`)
+	eval(t, c, rabbit1,
+		`ok = rabbit_quorum_queue:force_shrink_member_to_current_member(<<"/">>, <<"minority">>).`)
 	requireAllMessages(t, c, rabbit1, "minority")
 	run(t, c, rabbit1, "rabbitmqctl", "delete_queue", "minority")
 }

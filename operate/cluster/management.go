@@ -51,6 +51,9 @@ func (c *Cluster) managementAddress(nodeHostname string, port int) (address stri
 }
 
 // containerTools runs RabbitMQ's CLI tools inside the container of the target node.
+//
+// Each tool is an Erlang VM that counts towards the node's memory limit, and keeps running if its caller
+// gives up. The tools in a container therefore take turns, and each ends after toolTimeout.
 type containerTools struct{ cluster *Cluster }
 
 func (t containerTools) Run(ctx context.Context, command rabbitmq.Command) (string, error) {
@@ -60,8 +63,11 @@ func (t containerTools) Run(ctx context.Context, command rabbitmq.Command) (stri
 	}
 	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
+	inTurn := []string{
+		"timeout", fmt.Sprint(toolTimeout.Seconds()), "flock", "/dev/shm/warren-tool", command.Tool,
+	}
 	output, err := t.cluster.DockerOn(node.Host).RunAsRabbitMQ(ctx, node.Container, command.Input,
-		append([]string{command.Tool}, command.Args...)...)
+		append(inTurn, command.Args...)...)
 	if err != nil {
 		return "", fmt.Errorf("%s %s in %s: %w", command.Tool, strings.Join(command.Args, " "), node.Container, err)
 	}

@@ -132,7 +132,7 @@ func (c *serviceCheck) inspect(ctx context.Context, n NodeStatus) (found inspect
 
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
-	answers, err := erlang.RunAll(ctx, c.cluster.DockerOn(n.Host).Evaluator(n.Container), calls...)
+	answers, err := erlang.RunAll(ctx, c.cluster.RabbitMQ().Evaluator(n.NodeName), calls...)
 	if err != nil {
 		c.couldNot("look inside %s: %.300v", n.Name, err)
 	}

@@ -17,9 +17,9 @@ const turnTimeout = 10 * time.Minute
 // passed.
 const turnScript = `exec 9>/dev/shm/warren-doctor && flock 9 && echo && exec timeout "$0" cat`
 
-// awaitTurn waits until no other examination of the cluster is running. An examination starts command-line
-// tools in the nodes' containers, and a dozen of those at once would use up a node's memory. The turn ends
-// when release is called or this process ends.
+// awaitTurn waits until no other examination of the cluster is running. Otherwise, several examinations could
+// inspect a majority of the nodes at once, and their queries would time out while they wait for each other.
+// The turn ends when release is called or this process ends.
 //
 // The lock is in the first container that can provide it. If there is none, there is no node to protect
 // either.

@@ -182,3 +182,57 @@ func TestOldConfirmLatencyIsLimited(t *testing.T) {
 		})
 	}
 }
+
+// A plain client that is subscribed when its queue loses the majority just waits. A consumer that gives up
+// its subscription because of a probe must not leave a dead consumer in the leader's log instead.
+func TestOverdueProbeIsNotFollowedByASubscription(t *testing.T) {
+	for _, nodeName := range []func(int) string{nil, func(n int) string { return fmt.Sprint("node", n%2) }} {
+		var unanswered atomic.Int32
+		_, stats := runConsumerFor(t, 2*time.Minute, func(b *fakeBroker) {
+			b.nodeName = nodeName
+			lostAt, recoversAt := time.Now(), time.Now().Add(time.Minute)
+			// Like a real broker, close the connection if the queue does not respond for too long.
+			responds := func(c *fakeChannel) bool {
+				if time.Now().After(lostAt) && time.Now().Before(recoversAt) {
+					time.AfterFunc(10*time.Second, func() { c.closeConnection(541, "INTERNAL_ERROR") })
+					return false
+				}
+				return true
+			}
+			b.onGet = responds
+			b.onSubscribe = func(c *fakeChannel) bool {
+				if responds(c) {
+					return true
+				}
+				unanswered.Add(1)
+				return false
+			}
+			b.afterSubscribe = func(c *fakeChannel) {
+				if c.connNumber > 1 {
+					c.deliver(1, "after the outage")
+				}
+			}
+		}, succeed)
+		require.Zero(t, unanswered.Load())
+		require.EqualValues(t, 1, stats.Handled)
+	}
+}
+
+// Checking the leader before a subscription must not end the connection of a broker that is slow to close
+// channels. The consumer would otherwise reconnect for ever without subscribing.
+func TestOverdueProbeOnABrokerThatClosesSlowly(t *testing.T) {
+	_, stats := runConsumerFor(t, 10*time.Minute, func(b *fakeBroker) {
+		b.onGet = func(c *fakeChannel) bool { return c.connNumber > 1 }
+		b.beforeMethod = func(_ *fakeChannel, method uint32) {
+			if method == channelClose {
+				time.Sleep(14 * time.Second)
+			}
+		}
+		b.afterSubscribe = func(c *fakeChannel) {
+			if c.connNumber > 1 {
+				c.deliver(1, "after the failover")
+			}
+		}
+	}, succeed)
+	require.Positive(t, stats.Handled)
+}

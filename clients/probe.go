@@ -266,8 +266,32 @@ func (c *Consumer) mayProbe() bool {
 	return c.cfg.probeIdle > 0 && !c.cfg.hasStreamOffset && !c.cfg.exclusive && !c.probeRefused.Load()
 }
 
-// probeBeforeSubscribing waits until the queue has responded to a probe. It is used when the previous
-// basic.consume is overdue, or was lost without a response.
+// mayLackMajority reports whether a basic.consume could stay unanswered in the log of the queue's leader.
+// That is likely if the previous basic.consume is overdue or was lost without a response, or if the previous
+// probe timed out although the leader responds. A node that is still waiting for an election is not probed,
+// because basic.get would close the connection, whereas basic.consume finds the new leader.
+//
+// The leader is checked on the probe channel, which stays open until the next probe. A close that timed out
+// would end the connection, and a slow broker would then never receive the basic.consume.
+func (c *Consumer) mayLackMajority(ctx context.Context, run *consumerRun, sub *subscription) bool {
+	if run.unanswered.Load() > 0 || c.subscribePending.Load() {
+		return true
+	}
+	if c.probeTimeouts.Load() == 0 {
+		return false
+	}
+	timeout, err := c.beginProbe(ctx, sub)
+	defer sub.probePending.Store(false)
+	if err != nil {
+		return errors.Is(err, amqp.ErrChannelMax)
+	}
+	stop := c.watch(sub, "inspect "+c.queue, sub.extend(timeout), timeout)
+	defer stop()
+	return c.declaresPromptly(ctx, sub.probeChannel) && sub.active.Err() == nil
+}
+
+// probeBeforeSubscribing waits until the queue has responded to a probe. It is used when the queue may have
+// no majority.
 //
 // A quorum queue without a majority stores every basic.consume and applies them all once the majority is
 // back. If the broker has given up on them by then, it passes the same messages from one dead consumer to the

@@ -179,7 +179,7 @@ func (c *Consumer) subscribe(
 		return nil, err
 	}
 	defer release()
-	if (run.unanswered.Load() > 0 || c.subscribePending.Load()) && c.mayProbe() {
+	if c.mayProbe() && c.mayLackMajority(ctx, run, sub) {
 		timeout = max(timeout, c.opener.silenceTimeout)
 		if err := c.probeBeforeSubscribing(ctx, sub, run.pool, timeout); err != nil {
 			return nil, err

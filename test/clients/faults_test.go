@@ -6,12 +6,15 @@ import (
 	"context"
 	"encoding/binary"
 	"flag"
+	"fmt"
 	"net/url"
 	"runtime"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
@@ -319,5 +322,66 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 			_, ok := handled.Load(body)
 			return ok
 		}, body+" should be handled")
+	}
+}
+
+// An outage costs a plain client that is already subscribed no deliveries. Warren's consumers give up their
+// subscriptions when their probes get no response, but the failed deliveries that this causes must not grow
+// with the number of consumers.
+//
+//cluster:shared
+//cluster:long
+func TestOutageWithManyConsumersDropsNothing(t *testing.T) {
+	const consumers, messages = 30, 40
+	outputs := readOutputs(t)
+	leaderURL := outputs.AMQPURLs[0]
+	queue := declareQueue(t, leaderURL, map[string]any{
+		"x-queue-leader-locator": "client-local",
+		// A message fails once with its subscription, and once with a probe. The rest is a margin.
+		"x-delivery-limit": 4,
+	})
+	publisher := dialBroker(t, leaderURL)
+	require.NoError(t, publisher.Confirm(false))
+	publish := func(id int) *amqp.DeferredConfirmation {
+		confirmation, err := publisher.PublishWithDeferredConfirm("", queue, true, false,
+			amqp.Publishing{MessageId: strconv.Itoa(id), DeliveryMode: amqp.Persistent})
+		require.NoError(t, err)
+		return confirmation
+	}
+	var handled sync.Map
+	var states stateLog
+	for range consumers {
+		startConsumer(t, []string{leaderURL}, queue, func(_ context.Context, d Delivery) error {
+			handled.Store(d.ID, true)
+			return nil
+		}, WithStateChange(states.record))
+	}
+	eventually(t, func() bool { return states.count(Connected) >= consumers }, "all should subscribe")
+	// The first message registers the publisher with the queue, which needs a majority.
+	confirmations := []*amqp.DeferredConfirmation{publish(0)}
+	require.True(t, confirmations[0].Wait())
+	livetest.SyncRaDirectory(t, livetest.Connect(t, outputs))
+
+	dockerEngine := newEngine(t)
+	for _, node := range outputs.Nodes[1:] {
+		dockerEngine.kill(node.Container)
+	}
+	for id := 1; id < messages; id++ {
+		confirmations = append(confirmations, publish(id))
+		time.Sleep(time.Second)
+	}
+	for _, node := range outputs.Nodes[1:] {
+		dockerEngine.start(node.Container)
+	}
+	require.Eventually(t, func() bool { return onlineReplicas(outputs, queue) == len(outputs.Nodes) },
+		5*time.Minute, time.Second, "the nodes should come back")
+	for id, confirmation := range confirmations {
+		confirmed, err := confirmation.WaitContext(testContext(t, testTimeout))
+		require.NoError(t, err)
+		require.True(t, confirmed, "message %d should be confirmed", id)
+		eventually(t, func() bool {
+			_, ok := handled.Load(strconv.Itoa(id))
+			return ok
+		}, fmt.Sprintf("message %d should be handled", id))
 	}
 }

@@ -762,6 +762,18 @@ func TestRequestedReplicas(t *testing.T) {
 	}
 }
 
+// An action is planned with Observe, and its preconditions are checked with Refresh. If Refresh saw less, the
+// action would be planned and skipped for ever.
+func TestRefreshSeesAsMuchOfAStreamAsObserve(t *testing.T) {
+	cluster := clusterWithElectingStream()
+	electStreamLeader(cluster)
+	o := cluster.observer()
+	state := o.Observe(t.Context())
+	require.EqualValues(t, r1, state.Queues[0].Leader)
+	fresh := o.Refresh(t.Context(), state, state.Queues[0].QueueID)
+	assert.Equal(t, state.Queues[0].Group, fresh.Queues[0].Group)
+}
+
 func TestRefreshObservesNodesAndOneQueue(t *testing.T) {
 	cluster := threeNodes()
 	cluster.queues = []rabbitmq.Queue{quorumQueue()}

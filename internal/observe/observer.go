@@ -190,7 +190,7 @@ func (o *Observer) Refresh(ctx context.Context, state plan.State, queue plan.Que
 	case err != nil:
 		fresh.Queues[i].Group = plan.Group{} // The queue's replicas are unknown.
 	default:
-		s := &scan{Observer: o, source: string(source), state: &fresh}
+		s := &scan{Observer: o, source: string(source), state: &fresh, detail: Full}
 		if !fresh.HasQuorumQueueAPI() {
 			s.readRaft(ctx)
 		}

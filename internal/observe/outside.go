@@ -18,15 +18,16 @@ import (
 type Detail int
 
 const (
-	// Listed is the cheapest observation, which only uses the management API while the nodes respond. It does
-	// not count messages. With many queues, it takes the state of their replicas from the list of queues, where
-	// a replica counts as online if its node is running.
-	Listed Detail = iota
+	// Full includes everything that the planner needs to make decisions about members and replicas. It is the
+	// zero value, so that a caller has to ask for less.
+	Full Detail = iota
 	// Quick is for callers that observe repeatedly. It leaves unknown whether replicas have caught up, if
 	// finding out would require a command-line tool.
 	Quick
-	// Full includes everything that the planner needs to make decisions about members and replicas.
-	Full
+	// Listed is the cheapest observation, which only uses the management API while the nodes respond. It does
+	// not count messages. With many queues, it takes the state of their replicas from the list of queues, where
+	// a replica counts as online if its node is running.
+	Listed
 )
 
 // ErrNoNodeAnswers is returned if the management API could not be used on any node.

@@ -12,10 +12,12 @@ import (
 
 // checkDeadLetters returns an error if delay queues contain messages that RabbitMQ would drop if they became
 // due while the node is stopped. Other dead-lettering, as after a rejection, cannot be foreseen, and may
-// never happen. It therefore only causes a warning. A node that is not serving needs its restart.
+// never happen. It therefore only causes a warning. A drained node is checked too, because its classic queues
+// keep running. A node whose Raft systems have stopped is not checked, because it needs its restart.
 func (t Turn) checkDeadLetters(ctx context.Context, state plan.State) error {
 	unavailable := plan.ImpactOfStop(state, t.Node).Unavailable
-	if node, _ := state.Node(t.Node); !node.Serves() || len(unavailable) == 0 {
+	node, _ := state.Node(t.Node)
+	if !node.Running() || node.QueuesStopped || len(unavailable) == 0 {
 		return nil
 	}
 	var atRisk struct{ Targets, Awaited []plan.QueueID }

@@ -57,6 +57,18 @@ func TestRestartsOfClassicDeadLetterTargets(t *testing.T) {
 		string(output))
 	require.Equal(t, started, startTimes(t, c), "no node may be restarted")
 
+	// The classic queues of a drained node still receive dead-lettered messages.
+	node := c.Nodes()[2]
+	_, err = c.Run(t.Context(), node.Container, "rabbitmq-upgrade", "drain")
+	require.NoError(t, err)
+	output, err = s.Warren("stop", node.Name, "--yes").CombinedOutput()
+	require.Error(t, err, "%s", output)
+	assert.Regexp(t, `messages for these queues: "classic-target"`, string(output))
+	require.Equal(t, started, startTimes(t, c), "no node may be restarted")
+	_, err = c.Run(t.Context(), node.Container, "rabbitmq-upgrade", "revive")
+	require.NoError(t, err)
+
+	channel = connect(t, endpointOf(c, node))
 	for _, queue := range []string{"classic", "quorum"} {
 		_, err := channel.QueuePurge(queue, false)
 		require.NoError(t, err)

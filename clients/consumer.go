@@ -70,6 +70,7 @@ type consumerRun struct {
 	subscriptions sync.WaitGroup // the goroutines that serve subscriptions
 	unanswered    atomic.Int32   // the basic.consume calls that are waiting for a response
 	probed        atomic.Int32   // how many of those calls follow a successful probe
+	hasSubscribed atomic.Bool    // whether any basic.consume has succeeded
 
 	mu       sync.Mutex
 	turns    map[string]chan struct{} // a semaphore for each node; see awaitTurn

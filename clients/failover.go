@@ -94,7 +94,8 @@ func (c *Consumer) failOver(ctx context.Context, sub *subscription, cause error,
 	}
 }
 
-// respondsPromptly reports whether a passive declaration of the queue on conn is answered without a delay.
+// respondsPromptly reports whether a passive declaration of the queue on conn is answered without a delay. A
+// refusal counts as an answer, so that a consumer without permission to declare the queue can fail over too.
 func (c *Consumer) respondsPromptly(ctx context.Context, conn *transport.Conn) bool {
 	timeout := conn.Latency.Extend(c.cfg.connectTimeout)
 	ctx, cancel := transport.WithTimeout(ctx, timeout)
@@ -104,16 +105,10 @@ func (c *Consumer) respondsPromptly(ctx context.Context, conn *transport.Conn) b
 		return false
 	}
 	defer func() { _ = ch.Close(ctx) }()
-	return c.declaresPromptly(ctx, ch)
-}
-
-// declaresPromptly is like respondsPromptly, but uses an open channel. A refusal counts as an answer, so that a
-// consumer without permission to declare the queue can fail over too.
-func (c *Consumer) declaresPromptly(ctx context.Context, ch *transport.Channel) bool {
 	began := time.Now()
-	_, err := c.declarePassive(ctx, ch, "inspect")
+	_, err = c.declarePassive(ctx, ch, "inspect")
 	answered := err == nil || isChannelException(err)
-	return answered && isPrompt(ch.Conn, time.Since(began))
+	return answered && isPrompt(conn, time.Since(began))
 }
 
 // isPrompt reports whether a passive declaration was too fast to have waited for a busy leader.

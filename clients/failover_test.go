@@ -2,6 +2,7 @@ package clients
 
 import (
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -235,4 +236,34 @@ func TestOverdueProbeOnABrokerThatClosesSlowly(t *testing.T) {
 		}
 	}, succeed)
 	require.Positive(t, stats.Handled)
+}
+
+// A load balancer closes the connections to a node that has lost its majority, before any probe has timed out.
+// The consumer must probe a leader that still responds, but not a node that is waiting for an election.
+func TestSubscriptionAfterALostConnection(t *testing.T) {
+	for consumers, want := range map[uint32][]string{
+		30: {"consume", "get", "consume"},
+		0:  {"consume", "consume"},
+	} {
+		var mu sync.Mutex
+		var calls []string
+		record := func(call string) func(*fakeChannel) bool {
+			return func(*fakeChannel) bool {
+				mu.Lock()
+				defer mu.Unlock()
+				calls = append(calls, call)
+				return true
+			}
+		}
+		runConsumerFor(t, 10*time.Second, func(b *fakeBroker) {
+			b.consumerCount = func() uint32 { return consumers }
+			b.onGet, b.onSubscribe = record("get"), record("consume")
+			b.afterSubscribe = func(c *fakeChannel) {
+				if c.connNumber == 1 {
+					time.AfterFunc(time.Second, func() { _ = c.Close() })
+				}
+			}
+		}, succeed, WithProbe(time.Minute))
+		require.Equal(t, want, calls)
+	}
 }

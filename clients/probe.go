@@ -31,6 +31,8 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 		c.watchStream(ctx, sub)
 		return
 	}
+	sub.closeProbeChannel(ctx) // mayLackMajority may have left it open
+
 	idleProbes := 0 // probes since the last activity
 	lastActivity := sub.lastActivity.Load()
 	busySince := time.Now() // when the activity since the last probe was first noticed
@@ -267,27 +269,29 @@ func (c *Consumer) mayProbe() bool {
 }
 
 // mayLackMajority reports whether a basic.consume could stay unanswered in the log of the queue's leader.
-// That is likely if the previous basic.consume is overdue or was lost without a response, or if the previous
-// probe timed out although the leader responds. A node that is still waiting for an election is not probed,
-// because basic.get would close the connection, whereas basic.consume finds the new leader.
+// That is likely if the previous basic.consume is overdue or was lost without a response. It is also possible
+// whenever a subscription has been lost, provided that the leader still responds, which it proves by reporting
+// consumers. A node that is waiting for an election is not probed, because basic.get would close the
+// connection, whereas basic.consume finds the new leader.
 //
-// The leader is checked on the probe channel, which stays open until the next probe. A close that timed out
-// would end the connection, and a slow broker would then never receive the basic.consume.
+// The leader is checked on the probe channel, which is closed once the consumer has subscribed. A close that
+// timed out here would end the connection, and a slow broker would then never receive the basic.consume.
 func (c *Consumer) mayLackMajority(ctx context.Context, run *consumerRun, sub *subscription) bool {
 	if run.unanswered.Load() > 0 || c.subscribePending.Load() {
 		return true
 	}
-	if c.probeTimeouts.Load() == 0 {
+	if !run.hasSubscribed.Load() || c.passiveRefused.Load() || sub.Conn.IsFull() {
 		return false
 	}
 	timeout, err := c.beginProbe(ctx, sub)
 	defer sub.probePending.Store(false)
 	if err != nil {
-		return errors.Is(err, amqp.ErrChannelMax)
+		return false
 	}
 	stop := c.watch(sub, "inspect "+c.queue, sub.extend(timeout), timeout)
 	defer stop()
-	return c.declaresPromptly(ctx, sub.probeChannel) && sub.active.Err() == nil
+	q, err := c.declarePassive(ctx, sub.probeChannel, "inspect")
+	return err == nil && q.Consumers > 0 && sub.active.Err() == nil
 }
 
 // probeBeforeSubscribing waits until the queue has responded to a probe. It is used when the queue may have

@@ -221,6 +221,7 @@ func (c *Consumer) subscribe(
 	// marks it when a message arrives.
 	sub.Conn.Touch()
 	c.recordLatency(sub, time.Since(began))
+	run.hasSubscribed.Store(true)
 	sub.responsive.Store(true)
 	sub.markActive()
 	return deliveries, nil

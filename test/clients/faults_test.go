@@ -325,13 +325,20 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	}
 }
 
-// An outage costs a plain client that is already subscribed no deliveries. Warren's consumers give up their
-// subscriptions when their probes get no response, but the failed deliveries that this causes must not grow
-// with the number of consumers.
+// An outage costs a plain client that stays subscribed no deliveries. Warren's consumers give up their
+// subscriptions when their probes get no response, and the load balancer closes their connections. The failed
+// deliveries that this causes must not grow with the number of consumers.
 //
 //cluster:shared
 //cluster:long
 func TestOutageWithManyConsumersDropsNothing(t *testing.T) {
+	outputs := readOutputs(t)
+	t.Run("on the leader's node", func(t *testing.T) { consumeThroughAnOutage(t, outputs.AMQPURLs[0]) })
+	t.Run("through the load balancer", func(t *testing.T) { consumeThroughAnOutage(t, outputs.AMQPURL) })
+}
+
+// consumeThroughAnOutage kills all nodes but the first, which leads the queue, and then starts them again.
+func consumeThroughAnOutage(t *testing.T, consumerURL string) {
 	const consumers, messages = 30, 40
 	outputs := readOutputs(t)
 	leaderURL := outputs.AMQPURLs[0]
@@ -351,7 +358,7 @@ func TestOutageWithManyConsumersDropsNothing(t *testing.T) {
 	var handled sync.Map
 	var states stateLog
 	for range consumers {
-		startConsumer(t, []string{leaderURL}, queue, func(_ context.Context, d Delivery) error {
+		startConsumer(t, []string{consumerURL}, queue, func(_ context.Context, d Delivery) error {
 			handled.Store(d.ID, true)
 			return nil
 		}, WithStateChange(states.record))

@@ -238,8 +238,8 @@ func TestOverdueProbeOnABrokerThatClosesSlowly(t *testing.T) {
 	require.Positive(t, stats.Handled)
 }
 
-// A load balancer closes the connections to a node that has lost its majority, before any probe has timed out.
-// The consumer must probe a leader that still responds, but not a node that is waiting for an election.
+// A load balancer closes the connections to a node that has lost its majority, before any probe has timed
+// out. The consumer must probe a leader that still responds, but not a node that is waiting for an election.
 func TestSubscriptionAfterALostConnection(t *testing.T) {
 	for consumers, want := range map[uint32][]string{
 		30: {"consume", "get", "consume"},

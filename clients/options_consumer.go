@@ -139,9 +139,9 @@ func WithRequiredQueue() ConsumerOption {
 // If that shows that the node cannot reach the queue's leader, the consumer waits for a new leader instead
 // of probing the old leader.
 //
-// The consumer also sends a probe before it resubscribes, unless its node is waiting for an election. A message
-// that is fetched by a probe does not count towards the prefetch. While the queue is known to be slow, the
-// consumer only checks that its node knows of a leader.
+// The consumer also sends a probe before it resubscribes, unless its node is waiting for an election. A
+// message that is fetched by a probe does not count towards the prefetch. While the queue is known to be
+// slow, the consumer only checks that its node knows of a leader.
 func WithProbe(idle time.Duration) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.probeIdle = idle })
 }

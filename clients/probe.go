@@ -269,10 +269,10 @@ func (c *Consumer) mayProbe() bool {
 }
 
 // mayLackMajority reports whether a basic.consume could stay unanswered in the log of the queue's leader.
-// That is likely if the previous basic.consume is overdue or was lost without a response. It is also possible
-// whenever a subscription has been lost, provided that the leader still responds, which it proves by reporting
-// consumers. A node that is waiting for an election is not probed, because basic.get would close the
-// connection, whereas basic.consume finds the new leader.
+// That is likely if the previous basic.consume is overdue or was lost without a response. It is also
+// possible whenever a subscription has been lost, provided that the leader still responds, which it proves by
+// reporting consumers. A node that is waiting for an election is not probed, because basic.get would close
+// the connection, whereas basic.consume finds the new leader.
 //
 // The leader is checked on the probe channel, which is closed once the consumer has subscribed. A close that
 // timed out here would end the connection, and a slow broker would then never receive the basic.consume.

@@ -326,26 +326,42 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 }
 
 // An outage costs a plain client that stays subscribed no deliveries. Warren's consumers give up their
-// subscriptions when their probes get no response, and the load balancer closes their connections. The failed
-// deliveries that this causes must not grow with the number of consumers.
+// subscriptions when their probes get no response, or lose them with their connections. The failed deliveries
+// that their new attempts cause must not grow with the number of consumers.
 //
 //cluster:shared
 //cluster:long
 func TestOutageWithManyConsumersDropsNothing(t *testing.T) {
+	// A message fails once with its subscription, and once with a probe. The rest is a margin.
+	const lowLimit, defaultLimit = 4, 20
 	outputs := readOutputs(t)
-	t.Run("on the leader's node", func(t *testing.T) { consumeThroughAnOutage(t, outputs.AMQPURLs[0]) })
-	t.Run("through the load balancer", func(t *testing.T) { consumeThroughAnOutage(t, outputs.AMQPURL) })
+	leaderURL := outputs.AMQPURLs[0]
+	t.Run("the connections stay open", func(t *testing.T) {
+		consumeThroughAnOutage(t, leaderURL, lowLimit, func() {})
+	})
+	t.Run("the connections are closed", func(t *testing.T) {
+		u, err := url.Parse(leaderURL)
+		require.NoError(t, err)
+		proxy := startProxy(t, u.Host)
+		proxyURL := changeURI(t, leaderURL, func(u *url.URL) { u.Host = proxy.address() })
+		consumeThroughAnOutage(t, proxyURL, lowLimit, func() { proxy.closeConnections() })
+	})
+	// Here, the consumers on the killed nodes cost deliveries too, and the load balancer closes all connections
+	// once more when the majority returns.
+	t.Run("through the load balancer", func(t *testing.T) {
+		consumeThroughAnOutage(t, outputs.AMQPURL, defaultLimit, func() {})
+	})
 }
 
-// consumeThroughAnOutage kills all nodes but the first, which leads the queue, and then starts them again.
-func consumeThroughAnOutage(t *testing.T, consumerURL string) {
+// consumeThroughAnOutage kills all nodes but the first, which leads the queue, and calls afterKill. It starts
+// them again after 40 seconds, and requires that every message is handled.
+func consumeThroughAnOutage(t *testing.T, consumerURL string, deliveryLimit int, afterKill func()) {
 	const consumers, messages = 30, 40
 	outputs := readOutputs(t)
 	leaderURL := outputs.AMQPURLs[0]
 	queue := declareQueue(t, leaderURL, map[string]any{
 		"x-queue-leader-locator": "client-local",
-		// A message fails once with its subscription, and once with a probe. The rest is a margin.
-		"x-delivery-limit": 4,
+		"x-delivery-limit":       deliveryLimit,
 	})
 	publisher := dialBroker(t, leaderURL)
 	require.NoError(t, publisher.Confirm(false))
@@ -373,9 +389,10 @@ func consumeThroughAnOutage(t *testing.T, consumerURL string) {
 	for _, node := range outputs.Nodes[1:] {
 		dockerEngine.kill(node.Container)
 	}
+	afterKill()
 	for id := 1; id < messages; id++ {
-		confirmations = append(confirmations, publish(id))
 		time.Sleep(time.Second)
+		confirmations = append(confirmations, publish(id))
 	}
 	for _, node := range outputs.Nodes[1:] {
 		dockerEngine.start(node.Container)

@@ -168,6 +168,9 @@ func (c *Consumer) Run(ctx context.Context) error {
 		var sub *subscription
 		ch, err := c.opener.connect(ctx, func(attemptCtx context.Context, ch *transport.Channel) (err error) {
 			sub, err = c.startSubscription(attemptCtx, run, ch)
+			if sub != nil && sub.healthy.Load() { // a probe can fetch a message although the attempt fails
+				lastHealthy = sub
+			}
 			return err
 		})
 		if ctx.Err() != nil {

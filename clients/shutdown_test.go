@@ -28,6 +28,30 @@ func TestLostAcknowledgementAtTheEnd(t *testing.T) {
 	require.ErrorContains(t, runWithLostConnections(t, 2, 10*time.Second, slow), wantErrText)
 }
 
+// A message whose acknowledgement was lost can come back through the probe that precedes the next
+// subscription. It has then been redelivered, even if Run ends before that subscription has been accepted.
+func TestLostAckIsRedeliveredToAProbe(t *testing.T) {
+	slow := func(context.Context, Delivery) error {
+		time.Sleep(200 * time.Millisecond)
+		return nil
+	}
+	_, stats := runConsumerFor(t, time.Second, func(b *fakeBroker) {
+		attachQueue(b, false).add("m")
+		b.onSubscribe = func(c *fakeChannel) bool {
+			if c.connNumber == 1 {
+				time.AfterFunc(100*time.Millisecond, func() { _ = c.Close() })
+			}
+			return c.connNumber == 1
+		}
+		b.beforeMethod = func(_ *fakeChannel, method uint32) {
+			if method == basicGet { // give the broker time to requeue the message
+				time.Sleep(10 * time.Millisecond)
+			}
+		}
+	}, slow)
+	require.EqualValues(t, 1, stats.AcksLost)
+}
+
 // If the connection is lost before a failed message can be requeued, Run does not return an error, because
 // the broker requeues the message anyway.
 func TestLostRejectionAtTheEnd(t *testing.T) {

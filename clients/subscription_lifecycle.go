@@ -18,8 +18,8 @@ import (
 const lastResortTimeout = 30 * time.Second
 
 // startSubscription subscribes on a new channel, and takes over the responsibility for closing it. ctx limits
-// only the wait for basic.qos. If the queue does not respond in time, startSubscription returns an error, and
-// the subscription continues in the background as a retired subscription.
+// only the wait for basic.qos. If the queue does not respond in time, startSubscription returns the
+// subscription with an error, and it continues in the background as a retired subscription.
 func (c *Consumer) startSubscription(
 	ctx context.Context, run *consumerRun, ch *transport.Channel,
 ) (*subscription, error) {
@@ -52,7 +52,7 @@ func (c *Consumer) startSubscription(
 	case <-sub.subscribed: // this takes precedence if the subscription has already ended again
 		return sub, nil
 	default:
-		return nil, sub.awaitRetirement()
+		return sub, sub.awaitRetirement()
 	}
 }
 

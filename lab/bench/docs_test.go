@@ -87,19 +87,23 @@ func compareWithStock(t *testing.T) (table, svg string) {
 	pause := Metric{Name: "Longest time without a publisher confirm (shorter is better)", Unit: Seconds}
 	bars := Result{Name: "Warren and stock RabbitMQ"}
 	lines := [][]string{{"Fault", "Warren", "Stock", "Ratio"}}
-	for _, f := range []struct{ title, benchmark, metric, rowSuffix string }{
-		{"Leader killed, 1 queue", "outage/leader-killed", direct, ""},
-		{"Leader partitioned, 1 queue", "outage/leader-partitioned", direct, ""},
-		{"Node killed, 1,000 queues", "many-queues", pauseKilled.Name, thousand},
-		{"Node coming back, 1,000 queues", "many-queues", pauseRejoining.Name, thousand},
-		{"Node partitioned, 1,000 queues", "many-queues", pausePartitioned.Name, thousand},
-		{"Node frozen, 1,000 queues", "many-queues", pauseFrozen.Name, thousand},
-		{"Rolling restart, 1,000 queues", "many-queues", pauseRolling.Name, thousand},
+	for _, f := range []struct {
+		title, benchmark, metric, rowSuffix string
+		minFaults                           int // for each side, as the README promises
+	}{
+		{"Leader killed, 1 queue", "outage/leader-killed", direct, "", 9},
+		{"Leader partitioned, 1 queue", "outage/leader-partitioned", direct, "", 9},
+		{"Node killed, 1,000 queues", "many-queues", pauseKilled.Name, thousand, 3},
+		{"Node coming back, 1,000 queues", "many-queues", pauseRejoining.Name, thousand, 3},
+		{"Node partitioned, 1,000 queues", "many-queues", pausePartitioned.Name, thousand, 3},
+		{"Node frozen, 1,000 queues", "many-queues", pauseFrozen.Name, thousand, 3},
+		{"Rolling restart, 1,000 queues", "many-queues", pauseRolling.Name, thousand, 3},
 	} {
 		result := recordedRun(t, f.benchmark).Benchmarks[0]
 		addBar := func(label, row string) (median string) {
 			s, measured := result.findOrAddRow(row).Values[f.metric]
 			require.True(t, measured, "%s: %s was not measured", f.title, row)
+			assert.GreaterOrEqual(t, len(s.Values), f.minFaults, "%s: %s rests on too few faults", f.title, row)
 			bars.Rows = append(bars.Rows, Row{Name: label, Values: map[string]Summary{pause.Name: s}})
 			return format(s.Median, Seconds)
 		}

@@ -16,8 +16,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/definitions"
 	"warren/definitions/live"
+	"warren/operate/cluster"
 	"warren/operate/messages"
+	"warren/topology"
 )
 
 // fakeAPI is the management API of a cluster that has no definitions. It accepts every change.
@@ -156,4 +159,17 @@ func TestRemovingLinksDoesNotWaitForAMissingOldCluster(t *testing.T) {
 	defer cancel()
 	_, err := (&Migration{New: state}).removeLinks(ctx)
 	assert.NoError(t, err)
+}
+
+// A command needs the stack's organization, but the name of the stack's file does not contain it.
+func TestMissingPluginsInAnOrganizationsStack(t *testing.T) {
+	stack, err := cluster.Open(topology.Outputs{
+		Stack: "prod", Organization: "acme", ManagementURL: "http://127.0.0.1:15671",
+		Nodes: []topology.NodeOutput{{Name: "rabbit1", Container: "warren-prod-rabbit1"}},
+	})
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, stack.Close()) })
+
+	err = (&Migration{Stack: stack}).checkPlugins(definitions.Target{}, nil)
+	assert.ErrorContains(t, err, "Add them in Pulumi.prod.yaml, and run `warren up --stack acme/prod`")
 }

@@ -91,8 +91,9 @@ func (m *Migration) checkPlugins(target definitions.Target, needed []string) err
 	if len(missing) == 0 {
 		return nil
 	}
-	return fmt.Errorf("the migration needs plugins that are not enabled. Add them in Pulumi.%[1]s.yaml, and "+
-		"run `warren up --stack %[1]s`:\n  warren:plugins: [%s]", m.Stack.Outputs().QualifiedStack(),
+	outputs := m.Stack.Outputs()
+	return fmt.Errorf("the migration needs plugins that are not enabled. Add them in Pulumi.%s.yaml, and "+
+		"run `warren up --stack %s`:\n  warren:plugins: [%s]", outputs.Stack, outputs.QualifiedStack(),
 		strings.Join(missing, ", "))
 }
 

@@ -154,11 +154,9 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		}))
 		// Delete the queue's Raft server on every node but leave its metadata, as an interrupted deletion would.
 		// The server's name is the virtual host "/", escaped as %2F, followed by an underscore and the queue's
-		// name.
-		for _, n := range c.Nodes() {
-			runOnNode(t, "rabbitmqctl", "eval", fmt.Sprintf(`ra:force_delete_server(quorum_queues, {'%%2F_%s', '%s'}).`,
-				name, n.NodeName))
-		}
+		// name. The servers are deleted together, because an agent would rebuild a single missing replica.
+		runOnNode(t, "rabbitmqctl", "eval",
+			fmt.Sprintf(`[ra:force_delete_server(quorum_queues, {'%%2F_%s', N}) || N <- [node() | nodes()]].`, name))
 		diagnosis := waitForDiagnosis(t, c, "queue-half-deleted")
 		assert.Contains(t, diagnosis.Summary, name)
 		runDockerFixes(t, diagnosis)

@@ -713,6 +713,14 @@ func TestABackupWhileOneOfFiveNodesIsDown(t *testing.T) {
 	s.declare(4, "three", amqp.Table{"x-queue-leader-locator": "client-local"})
 	s.fill(newLedger(t), 0, "five", 100)
 	require.NoError(t, s.c.Kill(t.Context(), s.c.Nodes()[4].Container))
+	require.NoError(t, wait.Within(t.Context(), livetest.RecoveryTimeout, time.Second, "a new leader",
+		func(ctx context.Context) error {
+			leader, err := s.c.Leader(ctx, "/", "three")
+			if err == nil && leader.Name == s.c.Nodes()[4].Name {
+				return errors.New("the killed node is still listed as the leader")
+			}
+			return err
+		}))
 
 	s.mustFail(`no majority for "three" in /.`, s.archiveCommand("backup", "refused")...)
 	s.rabbitmqctl("delete_queue", "three")

@@ -5,7 +5,8 @@ version: 2
 project_name: warren
 snapshot:
   version_template: "{{ .Env.VERSION }}"
-env: [CGO_ENABLED=0, GOWORK=off, GOFLAGS=-buildvcs=false]
+# `warren version` prints the commit that -buildvcs records.
+env: [CGO_ENABLED=0, GOWORK=off, GOFLAGS=-buildvcs=true]
 before:
   hooks: [go run ./internal/agentbinary/embed]
 builds:

@@ -10,6 +10,7 @@ import (
 
 	"warren/definitions"
 	"warren/internal/english"
+	"warren/internal/project"
 	"warren/operate/messages"
 	"warren/topology"
 )
@@ -91,9 +92,9 @@ func (m *Migration) checkPlugins(target definitions.Target, needed []string) err
 	if len(missing) == 0 {
 		return nil
 	}
-	outputs := m.Stack.Outputs()
-	return fmt.Errorf("the migration needs plugins that are not enabled. Add them in Pulumi.%s.yaml, and "+
-		"run `warren up --stack %s`:\n  warren:plugins: [%s]", outputs.Stack, outputs.QualifiedStack(),
+	stack := m.Stack.Outputs().QualifiedStack()
+	return fmt.Errorf("the migration needs plugins that are not enabled. Add them in %s, and "+
+		"run `warren up --stack %s`:\n  warren:plugins: [%s]", project.StackFile(stack), stack,
 		strings.Join(missing, ", "))
 }
 

@@ -126,9 +126,7 @@ func requireMessages(t *testing.T, c *cluster.Cluster, queue string, messages in
 func testHalfDeletedQueue(t *testing.T, s *sharedStack) {
 	const name = scenario.QueuePrefix + "killed" // This looks like a queue left by `warren verify`.
 	declareQuorumQueue(t, s.c, name, 3)
-	// The replicas are deleted together, because an agent would rebuild a single missing replica.
-	s.Run(s.c.Nodes()[0].Name, "rabbitmqctl", "eval",
-		fmt.Sprintf(`[ra:force_delete_server(quorum_queues, {'%%2F_%s', N}) || N <- [node() | nodes()]].`, name))
+	s.onReplicas("force_delete_server", name, "rabbit1", "rabbit2", "rabbit3")
 	assert.Contains(t, diagnoses(t, s.c)["queue-half-deleted"], name)
 	declareQuorumQueue(t, s.c, "intact", 3)
 	minReplicas := livetest.TrackMinimum(t, memberCounter(s.c, "intact"))

@@ -4,6 +4,7 @@ package daytwo
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -82,11 +83,15 @@ func declareOnFirstNode(t *testing.T, s *sharedStack, name string, arguments amq
 // eval evaluates Erlang expressions on a node, and fails the test if they raise an exception.
 func (s *sharedStack) eval(node, expressions string) { s.Run(node, "rabbitmqctl", "eval", expressions) }
 
-// onReplicas calls a function of Ra, such as stop_server, for the replicas of a queue on the given nodes.
+// onReplicas calls a function of Ra, such as stop_server, for the replicas of a queue on the given nodes. It
+// makes all calls in one command, so that an agent has no time to repair a replica in between.
 func (s *sharedStack) onReplicas(function, queue string, nodes ...string) {
+	var calls []string
 	for _, node := range nodes {
-		s.eval(node, fmt.Sprintf(`ok = ra:%s(quorum_queues, {'%%2F_%s', node()}).`, function, queue))
+		replica := fmt.Sprintf(`{'%%2F_%s', rabbit@%s}`, queue, node)
+		calls = append(calls, fmt.Sprintf(`ok = ra:%s(quorum_queues, %s)`, function, replica))
 	}
+	s.eval(nodes[0], strings.Join(calls, ", ")+".")
 }
 
 func (s *sharedStack) awaitState(t *testing.T, holds func(plan.State) bool) {

@@ -27,6 +27,8 @@
 -define(CONCURRENT_TRANSFERS, 32).
 %% The time after which a leadership transfer counts as stuck, in milliseconds.
 -define(TRANSFER_TIMEOUT, 2000).
+%% The name of the Raft server that manages the replicas of all streams.
+-define(STREAM_COORDINATOR, rabbit_stream_coordinator).
 
 %%% The node
 
@@ -355,9 +357,40 @@ add_replica(Replica) ->
 try_to_add(#{<<"vhost">> := VHost, <<"name">> := Name, <<"node">> := Member} = Replica) ->
     Node = binary_to_atom(Member),
     case {amqqueue:get_type(lookup(Replica)), is_exported(rabbit_quorum_queue, add_member, 5)} of
-        {rabbit_stream_queue, _} -> rabbit_stream_queue:add_replica(VHost, Name, Node);
-        {_, true} -> rabbit_quorum_queue:add_member(VHost, Name, Node, promotable, ?ADD_TIMEOUT);
-        {_, false} -> rabbit_quorum_queue:add_member(VHost, Name, Node, ?ADD_TIMEOUT)
+        {rabbit_stream_queue, _} ->
+            ok = join_stream_coordinator(Node, erlang:monotonic_time(millisecond) + ?ADD_TIMEOUT),
+            rabbit_stream_queue:add_replica(VHost, Name, Node);
+        {_, true} ->
+            rabbit_quorum_queue:add_member(VHost, Name, Node, promotable, ?ADD_TIMEOUT);
+        {_, false} ->
+            rabbit_quorum_queue:add_member(VHost, Name, Node, ?ADD_TIMEOUT)
+    end.
+
+%% join_stream_coordinator returns once a node has a member of the stream coordinator, which elects the leaders of
+%% streams. Otherwise a stream could have all its replicas, and still become unavailable when a single node stops.
+%%
+%% The coordinator only looks for new nodes every 30 s, so it is asked to look now. RabbitMQ 3.10 keeps a forgotten
+%% node as a member until then. If the node returns earlier without its data, its member is never started, so it has
+%% to be removed first.
+join_stream_coordinator(Node, Deadline) ->
+    Member = {?STREAM_COORDINATOR, Node},
+    Servers = [{?STREAM_COORDINATOR, Running} || Running <- rabbit_nodes:all_running()],
+    {ok, Members, Leader} = ra:members(Servers, ?CALL_TIMEOUT),
+    HasData = is_binary(erpc:call(Node, ra_directory, uid_of, [coordination, ?STREAM_COORDINATOR], ?CALL_TIMEOUT)),
+    IsLate = erlang:monotonic_time(millisecond) > Deadline,
+    case lists:member(Member, Members) of
+        true when HasData ->
+            ok;
+        _ when IsLate ->
+            {error, {not_added_to_stream_coordinator, Node}};
+        true ->
+            %% Unlike ra:remove_member, this waits for the commit, before which no member can be added.
+            ok = ra:leave_and_terminate(coordination, Leader, Member, ?CALL_TIMEOUT),
+            join_stream_coordinator(Node, Deadline);
+        false ->
+            ok = ra:cast_aux_command(Leader, maybe_resize_coordinator_cluster),
+            timer:sleep(?REPLICATION_GRACE),
+            join_stream_coordinator(Node, Deadline)
     end.
 
 remove_replica(Replica) ->

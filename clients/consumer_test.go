@@ -245,6 +245,38 @@ func TestStreamResumesBeforeItsFirstMessage(t *testing.T) {
 	require.WithinRange(t, from, began.Add(-5*time.Second), began)
 }
 
+// A new stream reuses the offsets of a deleted stream with the same name, so the consumer must start at its
+// first message. A stream that is only unavailable keeps its offsets.
+func TestStreamStartsOverOnlyAfterItWasDeleted(t *testing.T) {
+	for reason, startsOver := range map[string]bool{
+		"NOT_FOUND - no queue 'q' in vhost '/'":                                      true,
+		"NOT_FOUND - home node 'rabbit@a' of durable queue 'q' in vhost '/' is down": false,
+	} {
+		t.Run(reason, func(t *testing.T) {
+			var subscriptions []string
+			runConsumerFor(t, time.Minute, func(b *fakeBroker) {
+				began := time.Now()
+				b.onSubscribe = func(c *fakeChannel) bool {
+					if len(subscriptions) == 1 && time.Since(began) < 10*time.Second {
+						c.closeChannel(404, reason)
+						return false
+					}
+					return true
+				}
+				b.afterSubscribe = func(c *fakeChannel) {
+					subscriptions = append(subscriptions, c.consumeArguments)
+					if len(subscriptions) == 1 {
+						c.deliver(1, "m")
+						time.AfterFunc(5*time.Second, func() { _ = c.Close() })
+					}
+				}
+			}, succeed, WithStreamOffset("next"), WithProbe(0))
+			require.Len(t, subscriptions, 2)
+			require.Equal(t, startsOver, strings.Contains(subscriptions[1], "first"))
+		})
+	}
+}
+
 // The broker also responds with NOT_FOUND if the node that hosts a queue is down. That queue still exists,
 // so a consumer with WithRequiredQueue must wait for it instead of failing.
 func TestRequiredQueueWhoseNodeIsDown(t *testing.T) {

@@ -132,8 +132,12 @@ func WithRequiredQueue() ConsumerOption {
 // moves to the next endpoint. While the consumer stays idle, the interval doubles after each probe, up to
 // 16 times its initial value. Each probe adds one entry to the Raft log of a quorum queue.
 //
-// Queues with a single active consumer cannot be probed. For a stream, the consumer instead checks every 10
-// s whether the stream has grown. A value of 0 disables both the probes and the checks of streams.
+// For a stream, the consumer instead checks every 10 s whether the stream has grown. A value of 0 disables
+// both the probes and the checks of streams.
+//
+// Pass 0 for a classic queue with a single active consumer. RabbitMQ lets a probe fetch a message from such a
+// queue even if the consumer is not the active consumer. A quorum queue with a single active consumer refuses
+// the probe, and the consumer then stops probing by itself.
 //
 // When a steady flow of deliveries stops, the consumer declares the queue passively before the first probe.
 // If that shows that the node cannot reach the queue's leader, the consumer waits for a new leader instead
@@ -206,6 +210,10 @@ func WithConsumerArgument(name string, value any) ConsumerOption {
 // After a reconnect, the consumer resumes at the oldest message that it has not finished handling. If it
 // has not received any message yet, it resumes from the time of its first subscription, and may also
 // receive messages that were published shortly before then.
+//
+// If the consumer finds that the stream has been deleted, it reads the next stream with that name from its
+// first message. It cannot detect that a stream was deleted and declared again between two of its attempts
+// to subscribe, and then skips the messages before its old offset.
 //
 // A stream cannot requeue messages. If a handler fails, the same worker retries the message, with the
 // delays set by [WithRetryBackoff], before it handles any other message.

@@ -345,7 +345,7 @@ func (c *Consumer) closeProbeChannelLater(ctx context.Context, sub *subscription
 }
 
 // isProbeUnsupported reports whether the broker refused basic.get because the queue is a stream (in which
-// case the broker closes the connection) or has a single active consumer.
+// case the broker closes the connection) or a quorum queue with a single active consumer.
 func isProbeUnsupported(err error) bool {
 	reply := brokerReply(err)
 	return reply != nil && (reply.Code == amqp.NotImplemented || reply.Code == amqp.ResourceLocked)

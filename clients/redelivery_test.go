@@ -82,6 +82,13 @@ func TestStreamResumeOffset(t *testing.T) {
 	require.EqualValues(t, 12, o.resumeOffset())
 }
 
+// A consumer that starts before its stream has been declared must still use the configured offset.
+func TestStreamDoesNotStartOverBeforeItsFirstSubscription(t *testing.T) {
+	o := newStreamOffsets()
+	o.startOver()
+	require.Nil(t, o.resumeOffset())
+}
+
 // Until it has received a message, a stream consumer resumes where its first subscription started. Relative
 // offsets, such as "next" and "90s", must therefore be converted to a fixed time.
 func TestStreamKeepsItsFirstStartOffset(t *testing.T) {

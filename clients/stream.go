@@ -89,6 +89,21 @@ func (o *streamOffsets) recordStart(from any, startedAt time.Time) {
 	}
 }
 
+// startOver makes the next subscription start at the first message, unless there has been no subscription
+// yet. It is called when the stream does not exist. A new stream with the same name reuses the offsets, so
+// resuming at the old offset would skip its first messages.
+func (o *streamOffsets) startOver() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.start == nil {
+		return
+	}
+	o.start = "first"
+	o.received = false
+	o.nextOffset = 0
+	clear(o.inProgress)
+}
+
 // begin records that a message is about to be handled.
 func (o *streamOffsets) begin(offset int64) {
 	o.mu.Lock()

@@ -212,6 +212,9 @@ func (c *Consumer) subscribe(
 	})
 	c.subscribePending.Store(err != nil && !isChannelException(err))
 	if err != nil {
+		if c.offsets != nil && errors.Is(channelError(err), ErrQueueNotFound) {
+			c.offsets.startOver()
+		}
 		return nil, err
 	}
 	if c.offsets != nil {

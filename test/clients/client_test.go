@@ -204,6 +204,29 @@ func TestStream(t *testing.T) {
 	require.Len(t, seen, messages)
 }
 
+// A consumer whose stream is deleted reads a new stream with the same name from its first message.
+//
+//cluster:shared
+func TestStreamIsDeletedAndDeclaredAgain(t *testing.T) {
+	uri := readOutputs(t).AMQPURL
+	c := newClusterClient(t, []string{uri})
+	queue := declareForTest(t, c, Queue{Type: Stream})
+	var handled atomic.Int64
+	var states stateLog
+	runConsumer(t, c, queue, countInto(&handled), WithStreamOffset("first"), WithStateChange(states.record))
+	publishAll(t, uri, queue, "1", "2", "3")
+	eventually(t, func() bool { return handled.Load() == 3 }, "the old stream should be read")
+
+	require.NoError(t, c.DeleteQueue(testContext(t, testTimeout), queue))
+	eventually(t, func() bool { return errors.Is(states.lastError(Disconnected), ErrQueueNotFound) },
+		"the consumer should notice the deletion")
+	_, err := c.DeclareQueue(testContext(t, testTimeout), Queue{Name: queue, Type: Stream})
+	require.NoError(t, err)
+	publishAll(t, uri, queue, "4", "5")
+
+	eventually(t, func() bool { return handled.Load() == 5 }, "the new stream should be read")
+}
+
 // countInto returns a handler that increments count for each message.
 func countInto(count *atomic.Int64) Handler {
 	return func(context.Context, Delivery) error {

@@ -245,8 +245,8 @@ func TestStreamResumesBeforeItsFirstMessage(t *testing.T) {
 	require.WithinRange(t, from, began.Add(-5*time.Second), began)
 }
 
-// A new stream reuses the offsets of a deleted stream with the same name, so the consumer must start at its
-// first message. A stream that is only unavailable keeps its offsets.
+// A new stream reuses the offsets of a deleted stream with the same name, so the consumer must not resume at
+// its old offset. A stream that is only unavailable keeps its offsets.
 func TestStreamStartsOverOnlyAfterItWasDeleted(t *testing.T) {
 	for reason, startsOver := range map[string]bool{
 		"NOT_FOUND - no queue 'q' in vhost '/'":                                      true,
@@ -270,7 +270,7 @@ func TestStreamStartsOverOnlyAfterItWasDeleted(t *testing.T) {
 						time.AfterFunc(5*time.Second, func() { _ = c.Close() })
 					}
 				}
-			}, succeed, WithStreamOffset("next"), WithProbe(0))
+			}, succeed, WithStreamOffset(7), WithProbe(0))
 			require.Len(t, subscriptions, 2)
 			require.Equal(t, startsOver, strings.Contains(subscriptions[1], "first"))
 		})

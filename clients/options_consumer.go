@@ -211,9 +211,10 @@ func WithConsumerArgument(name string, value any) ConsumerOption {
 // has not received any message yet, it resumes from the time of its first subscription, and may also
 // receive messages that were published shortly before then.
 //
-// If the consumer finds that the stream has been deleted, it reads the next stream with that name from its
-// first message. It cannot detect that a stream was deleted and declared again between two of its attempts
-// to subscribe, and then skips the messages before its old offset.
+// If a node reports that the stream no longer exists, the consumer starts over, so that it misses no message
+// of the next stream with that name. It returns to the time at which it began to read, or to the first
+// message if the position is "first" or numeric. It cannot detect that a stream was deleted and declared
+// again between two of its attempts to subscribe, and then skips the messages before its old offset.
 //
 // A stream cannot requeue messages. If a handler fails, the same worker retries the message, with the
 // delays set by [WithRetryBackoff], before it handles any other message.

@@ -89,6 +89,22 @@ func TestStreamDoesNotStartOverBeforeItsFirstSubscription(t *testing.T) {
 	require.Nil(t, o.resumeOffset())
 }
 
+// A partitioned node also reports that a stream does not exist if the stream is newer than the partition.
+// Starting over must not give the consumer the messages from before the time at which it was told to start.
+func TestStreamDoesNotStartOverBeforeItsStartTime(t *testing.T) {
+	start := time.Unix(1_800_000_000, 0)
+	// Each key is a configured start offset, and each value is the offset at which the consumer must start over.
+	for from, want := range map[any]any{
+		"next": start.Add(-maxClockSkew), start: start, "first": "first", int64(7): "first",
+	} {
+		o := newStreamOffsets()
+		o.recordStart(from, start)
+		o.begin(100)
+		o.startOver()
+		require.Equal(t, want, o.resumeOffset(), "%v", from)
+	}
+}
+
 // Until it has received a message, a stream consumer resumes where its first subscription started. Relative
 // offsets, such as "next" and "90s", must therefore be converted to a fixed time.
 func TestStreamKeepsItsFirstStartOffset(t *testing.T) {

@@ -89,16 +89,21 @@ func (o *streamOffsets) recordStart(from any, startedAt time.Time) {
 	}
 }
 
-// startOver makes the next subscription start at the first message, unless there has been no subscription
-// yet. It is called when the stream does not exist. A new stream with the same name reuses the offsets, so
-// resuming at the old offset would skip its first messages.
+// startOver forgets all offsets, unless there has been no subscription yet. It is called when a node reports
+// that the stream does not exist. A new stream with the same name reuses the offsets, so resuming at the old
+// offset would skip its first messages.
+//
+// A start time is kept, because it also applies to a new stream. It limits what is read again if the stream
+// does exist, and the node has only missed its declaration because of a partition.
 func (o *streamOffsets) startOver() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.start == nil {
 		return
 	}
-	o.start = "first"
+	if _, isTime := o.start.(time.Time); !isTime {
+		o.start = "first"
+	}
 	o.received = false
 	o.nextOffset = 0
 	clear(o.inProgress)

@@ -208,12 +208,19 @@ func TestStream(t *testing.T) {
 //
 //cluster:shared
 func TestStreamIsDeletedAndDeclaredAgain(t *testing.T) {
+	for _, offset := range []string{"first", "next"} {
+		t.Run(offset, func(t *testing.T) { testStreamIsDeclaredAgain(t, offset) })
+	}
+}
+
+func testStreamIsDeclaredAgain(t *testing.T, offset string) {
 	uri := readOutputs(t).AMQPURL
 	c := newClusterClient(t, []string{uri})
 	queue := declareForTest(t, c, Queue{Type: Stream})
 	var handled atomic.Int64
 	var states stateLog
-	runConsumer(t, c, queue, countInto(&handled), WithStreamOffset("first"), WithStateChange(states.record))
+	runConsumer(t, c, queue, countInto(&handled), WithStreamOffset(offset), WithStateChange(states.record))
+	eventually(t, func() bool { return states.count(Connected) > 0 }, "the consumer should subscribe")
 	publishAll(t, uri, queue, "1", "2", "3")
 	eventually(t, func() bool { return handled.Load() == 3 }, "the old stream should be read")
 

@@ -6,7 +6,7 @@ const (
 	DataPath = "/var/lib/rabbitmq"
 	// DataCookiePath is the Erlang cookie that RabbitMQ and its command-line tools read.
 	DataCookiePath = DataPath + "/.erlang.cookie"
-	// IdentityFile is the file in the node's volume that records which cluster the data belongs to.
+	// IdentityFile is the file in the node's volume that contains the [Origin] of the data.
 	IdentityFile = "warren-node.json"
 	// RestoringPath exists while a restore is writing to the volume. The node does not start as long as it
 	// exists.
@@ -108,3 +108,10 @@ const (
 // InspectionPath is the file in which a node reports its problems to its agent. It is in memory, so that it
 // can be written when the disk is full.
 const InspectionPath = "/dev/shm/warren-inspection.json"
+
+// Origin identifies the cluster and the RabbitMQ version that wrote a node's data.
+type Origin struct {
+	// ClusterID is RabbitMQ's permanent ID of the cluster, and Version is a full version, such as "4.3.6".
+	ClusterID string `json:"clusterId"`
+	Version   string `json:"version"`
+}

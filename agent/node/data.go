@@ -95,25 +95,19 @@ func isMissing(file string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// origin identifies the cluster and the RabbitMQ version that wrote a node's data.
-type origin struct {
-	ClusterID string `json:"clusterId"`
-	Version   string `json:"version"`
-}
-
 // origin returns the recorded origin of the data. It returns the zero value if there is no data or no
 // readable record.
-func (d nodeData) origin() origin {
+func (d nodeData) origin() topology.Origin {
 	text, err := os.ReadFile(d.identityFile())
 	if err != nil {
-		return origin{}
+		return topology.Origin{}
 	}
-	var o origin
+	var o topology.Origin
 	if err := json.Unmarshal(text, &o); err != nil {
-		return origin{}
+		return topology.Origin{}
 	}
 	if !d.exists() {
-		return origin{}
+		return topology.Origin{}
 	}
 	return o
 }
@@ -121,7 +115,7 @@ func (d nodeData) origin() origin {
 // recordIdentity writes the running node's cluster and version to the identity file, unless they are
 // already recorded.
 func (d nodeData) recordIdentity(id rabbitmq.Identity) error {
-	o := origin{ClusterID: id.ClusterID, Version: id.Version}
+	o := topology.Origin{ClusterID: id.ClusterID, Version: id.Version}
 	if d.origin() == o {
 		return nil
 	}

@@ -52,7 +52,7 @@ func TestOriginIsRecorded(t *testing.T) {
 	require.NoError(t, d.recordIdentity(id))
 	assert.Empty(t, d.origin(), "the record must be ignored without data")
 	writeData(t, d)
-	assert.Equal(t, origin{ClusterID: "id-1", Version: "4.3.6"}, d.origin())
+	assert.Equal(t, topology.Origin{ClusterID: "id-1", Version: "4.3.6"}, d.origin())
 	require.NoError(t, d.recordIdentity(rabbitmq.Identity{ClusterID: "id-2", Version: "4.3.6"}))
 	assert.Equal(t, "id-2", d.origin().ClusterID)
 	require.NoError(t, os.WriteFile(d.identityFile(), []byte("{"), 0o600))

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,6 +25,9 @@ import (
 // observeTimeout limits the time that the agents may take to observe the cluster, which involves examining
 // every queue.
 const observeTimeout = 2 * time.Minute
+
+// readTimeout limits the time for reading a small file from a node's volume, whose disk may hang.
+const readTimeout = 30 * time.Second
 
 // LiveState describes a stack before a deployment. It combines the objects on the Docker engines with the
 // state that the cluster reports, and is the input for the planner.
@@ -162,8 +166,38 @@ func observeFrom(
 	for i := range live.Observed.Nodes {
 		n := &live.Observed.Nodes[i]
 		n.Deployed = plan.Known(slices.Contains(last.Nodes, n.Name.Host()))
+		_, stays := nodeNamed(cluster, n.Name.Host())
+		if _, known := n.ClusterID.Get(); !known && !stays {
+			n.ClusterID = recordedClusterID(ctx, engines, containers, n.Name)
+		}
 	}
 	return live, nil
+}
+
+// recordedClusterID reads from a node's volume which cluster its data belongs to, which also works if the node
+// is stopped or partitioned. The result is unknown if the record cannot be read, so that a node whose disk has
+// failed can still be removed. engines maps each container ID to the engine that has the container.
+func recordedClusterID(
+	ctx context.Context, engines map[string]*engine.Client, containers []container.Summary, node plan.NodeName,
+) plan.Maybe[string] {
+	i := slices.IndexFunc(containers, func(c container.Summary) bool {
+		return c.Labels[topology.LabelRole] == topology.RoleNode && nodeOf(c) == node
+	})
+	if i < 0 {
+		return plan.Maybe[string]{}
+	}
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	id := containers[i].ID
+	text, err := engines[id].ReadFile(ctx, id, path.Join(topology.DataPath, topology.IdentityFile))
+	if err != nil {
+		return plan.Maybe[string]{}
+	}
+	var origin topology.Origin
+	if err := json.Unmarshal(text, &origin); err != nil {
+		return plan.Maybe[string]{}
+	}
+	return plan.Known(origin.ClusterID)
 }
 
 func containerName(c container.Summary) string {

@@ -2,6 +2,7 @@ package preflight
 
 import (
 	"encoding/json"
+	"path"
 	"strings"
 	"testing"
 
@@ -129,6 +130,32 @@ func TestTheAgentsViewOverridesTheHealthCheck(t *testing.T) {
 		"rabbit3 has a healthy container, but RabbitMQ is stopped in it")
 	require.NotEmpty(t, docker.Execs)
 	assert.Equal(t, "rabbitmq", docker.Execs[0].User)
+}
+
+// The agent of a stopped node cannot report which cluster its data belongs to. That data may be the only copy
+// of another cluster's messages.
+func TestAStoppedNodeIsNotRemovedWithTheDataOfAnotherCluster(t *testing.T) {
+	var view plan.State
+	require.NoError(t, json.Unmarshal([]byte(agentView(t)), &view))
+	view.Nodes = append(view.Nodes, plan.Node{Name: "rabbit@rabbit4", State: plan.Down, Member: plan.Known(false)})
+	text, err := json.Marshal(view)
+	require.NoError(t, err)
+	cluster := threeNodeCluster(t)
+	removeNode := func(clusterID string) error {
+		docker := &enginetest.Fake{
+			VolumeCount: 4, Containers: enginetest.Nodes("healthy", "healthy", "healthy", "exited"),
+			Run: enginetest.Prints(string(text)),
+			Files: map[string]string{
+				path.Join(topology.DataPath, topology.IdentityFile): `{"clusterId":"` + clusterID + `"}`,
+			},
+		}
+		live, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
+		require.NoError(t, err)
+		_, err = live.Order(cluster)
+		return err
+	}
+	assert.NoError(t, removeNode(view.ClusterID))
+	assert.ErrorContains(t, removeNode("another"), "rabbit@rabbit4 has data from a different cluster")
 }
 
 // A node that has not been created yet is not running in any agent's view, so querying more agents would

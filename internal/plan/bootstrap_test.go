@@ -110,3 +110,20 @@ func TestANodeWithQueuesOfItsOwnIsNotDeleted(t *testing.T) {
 	assert.Equal(t, plan.StandaloneWithQueues, d.Refusals[0].Kind)
 	assert.Contains(t, d.Refusals[0].Text(), "docker exec warren-dev-rabbit4 rabbitmqctl eval")
 }
+
+// A leaving node is not a member, and cannot be asked for its queues. It may only be deleted if its data is
+// from this cluster, which has then removed the node.
+func TestASilentNodeWithDataOfAnotherClusterIsNotDeleted(t *testing.T) {
+	for _, nodeState := range []plan.NodeState{plan.Down, plan.AppStopped, plan.Starting, plan.Serving} {
+		t.Run(string(nodeState), func(t *testing.T) {
+			state := serving(4)
+			n := nodeOf(state, 4)
+			*n = plan.Node{Name: n.Name, State: nodeState, Member: plan.Known(false)}
+			desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+			n.ClusterID = plan.Known(state.ClusterID)
+			assert.Contains(t, actionSummaries(plan.Plan(*state, desired)), "delete 4")
+			n.ClusterID = plan.Known("another")
+			assert.Equal(t, []plan.RefusalKind{plan.ForeignData}, refusalKinds(plan.Plan(*state, desired).Refusals))
+		})
+	}
+}

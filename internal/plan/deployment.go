@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"slices"
 
 	"warren/topology"
@@ -329,16 +330,21 @@ func (p *planner) refuseDepartures() {
 	p.refuseUnsafeDepartures()
 }
 
-// refuseDeletingNodesInOtherClusters refuses to delete a node that is running in another cluster, if the
-// node has queues or that cluster has other members.
+// refuseDeletingNodesInOtherClusters refuses to delete a node that has the data of another cluster, unless
+// the node is running and reports that it is alone and has no queues.
 func (p *planner) refuseDeletingNodesInOtherClusters() {
 	for _, n := range p.Nodes {
-		if p.Desired.Contains(n.Name) || !n.Running() || !p.InOtherCluster(n) {
+		if p.Desired.Contains(n.Name) || n.ClusterID.Is("") || !p.InOtherCluster(n) {
 			continue
 		}
-		if kind := p.resetRefusal(n); kind != "" {
-			p.refuse(Refusal{Kind: kind, Rule: RuleOnlyCopy, Nodes: []NodeName{n.Name}})
+		kind := ForeignData
+		if n.Running() {
+			if n.Alone.Is(true) && n.QueueCount.Is(0) {
+				continue
+			}
+			kind = cmp.Or(p.resetRefusal(n), ForeignData)
 		}
+		p.refuse(Refusal{Kind: kind, Rule: RuleOnlyCopy, Nodes: []NodeName{n.Name}})
 	}
 }
 

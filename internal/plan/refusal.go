@@ -226,8 +226,9 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 	ForeignData: func(r Refusal) string {
 		return fmt.Sprintf("%s has data from a different cluster than the running one. Warren does not touch "+
 			"that data, because it may be the only copy. If the other cluster is complete, the node starts as part "+
-			"of it. To make the node a member of this cluster instead, back up its volume or make sure that it is "+
-			"not needed. Then remove its container and its volume, and run `pulumi up`.",
+			"of it. To make the node a member of this cluster instead, or to remove it from the stack, back up its "+
+			"volume or make sure that it is not needed. Then remove its container and its volume, and run "+
+			"`pulumi up`.",
 			english.List(r.Nodes))
 	},
 	OtherCluster: func(r Refusal) string {

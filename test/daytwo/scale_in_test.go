@@ -3,8 +3,10 @@
 package daytwo
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"path"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +18,7 @@ import (
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/test/livestack"
+	"warren/topology"
 	"warren/verify/checker"
 	"warren/verify/traffic"
 )
@@ -164,6 +167,46 @@ func testMajorityOnRemovedNodes(t *testing.T, s *livestack.Stack, c *cluster.Clu
 	scaledIn := openHealthy(t, s.Outputs())
 	requireMessages(t, scaledIn, name, messages)
 	requireNoTrace(t, s, scaledIn, "rabbit4", "rabbit5")
+}
+
+// Two stopped nodes are no longer members. The cluster has removed rabbit5, whose data is therefore not needed.
+// rabbit4 has since formed a cluster of its own, and has the only copy of that cluster's queues.
+//
+//cluster:long
+func TestAScaleInKeepsTheDataOfAnotherCluster(t *testing.T) {
+	s := livestack.New(t, map[string]any{"warren:nodes": 5})
+	c := openHealthy(t, s.MustUp())
+	standalone := c.Nodes()[3]
+	readOrigin := func(ctx context.Context) ([]byte, error) {
+		return c.Docker().ReadFile(ctx, standalone.Container, path.Join(topology.DataPath, topology.IdentityFile))
+	}
+	stopNode(t, c, 4)
+	s.Run("rabbit1", "rabbitmqctl", "forget_cluster_node", "rabbit@rabbit5")
+	oldOrigin, err := readOrigin(t.Context())
+	require.NoError(t, err)
+	s.Run(standalone.Name, "rabbitmqctl", "stop_app")
+	s.Run(standalone.Name, "rabbitmqctl", "reset")
+	s.Run(standalone.Name, "rabbitmqctl", "eval", `application:set_env(rabbit, cluster_nodes, {[], disc}).`)
+	s.Run(standalone.Name, "rabbitmqctl", "start_app")
+	require.NoError(t, wait.Within(t.Context(), settleTimeout, time.Second, "the agent to record the new cluster",
+		func(ctx context.Context) error {
+			origin, err := readOrigin(ctx)
+			if err == nil && bytes.Equal(origin, oldOrigin) {
+				return fmt.Errorf("the record is still %s", origin)
+			}
+			return err
+		}))
+	stopNode(t, c, 3)
+
+	s.Configure(map[string]any{"warren:nodes": 3})
+	_, err = s.Up(t.Context())
+	require.ErrorContains(t, err, "rabbit@rabbit4 has data from a different cluster")
+	assert.NotContains(t, err.Error(), "rabbit@rabbit5 has data")
+	_, err = readOrigin(t.Context())
+	require.NoError(t, err, "rabbit4 must keep its data")
+
+	removeNode(t, c, standalone) // This is what the refusal advises.
+	requireNoTrace(t, s, openHealthy(t, s.MustUp()), "rabbit4", "rabbit5")
 }
 
 // moveReplicas moves the replicas of a queue to the given nodes, one at a time.

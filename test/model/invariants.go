@@ -234,7 +234,9 @@ func (w *simulation) checkDeletion(n *node, want stackConfig) {
 	if main := w.mainCluster(); !want.destroy && (main == nil || main.has(n) || want.has(n)) {
 		w.violatef(plan.RuleOwner, "the volume of %s is deleted while the node is a member", n.name)
 	}
-	if c := n.cluster(); !want.destroy && c != nil && c != w.mainCluster() && len(c.queues) > 0 {
+	// Nothing can tell which cluster a volume belongs to once the operator has removed its container.
+	if c := n.volume.cluster; !want.destroy && n.container != nil && c != nil && c != w.mainCluster() &&
+		len(c.queues) > 0 {
 		w.violatef(plan.RuleOnlyCopy, "%s is deleted although it has its own queues", n.name)
 	}
 }

@@ -41,6 +41,10 @@ func (w *world) observe(want stackConfig, d plan.Desired) plan.State {
 				}
 				observed = partial
 			}
+			// A deployment reads the origin of a leaving node's data through the Docker engine.
+			if d.Scope == plan.ScopeDeployment && !want.has(n) && n.container != nil && n.hasData() {
+				observed.ClusterID = plan.Known(n.volume.cluster.id)
+			}
 			s.Nodes = append(s.Nodes, observed)
 		}
 	}

@@ -174,9 +174,9 @@ func observeFrom(
 	return live, nil
 }
 
-// recordedClusterID reads from a node's volume which cluster its data belongs to, which also works if the node
-// is stopped or partitioned. The result is unknown if the record cannot be read, so that a node whose disk has
-// failed can still be removed. engines maps each container ID to the engine that has the container.
+// recordedClusterID reads from a node's volume which cluster its data belongs to, which also works if the
+// node is stopped or partitioned. The result is unknown if the record cannot be read, so that a node whose
+// disk has failed can still be removed. engines maps each container ID to the engine that has the container.
 func recordedClusterID(
 	ctx context.Context, engines map[string]*engine.Client, containers []container.Summary, node plan.NodeName,
 ) plan.Maybe[string] {

@@ -137,7 +137,8 @@ func TestTheAgentsViewOverridesTheHealthCheck(t *testing.T) {
 func TestAStoppedNodeIsNotRemovedWithTheDataOfAnotherCluster(t *testing.T) {
 	var view plan.State
 	require.NoError(t, json.Unmarshal([]byte(agentView(t)), &view))
-	view.Nodes = append(view.Nodes, plan.Node{Name: "rabbit@rabbit4", State: plan.Down, Member: plan.Known(false)})
+	stopped := plan.Node{Name: "rabbit@rabbit4", State: plan.Down, Member: plan.Known(false)}
+	view.Nodes = append(view.Nodes, stopped)
 	text, err := json.Marshal(view)
 	require.NoError(t, err)
 	cluster := threeNodeCluster(t)

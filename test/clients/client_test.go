@@ -225,7 +225,7 @@ func testStreamIsDeclaredAgain(t *testing.T, offset string) {
 	eventually(t, func() bool { return handled.Load() == 3 }, "the old stream should be read")
 
 	require.NoError(t, c.DeleteQueue(testContext(t, testTimeout), queue))
-	eventually(t, func() bool { return errors.Is(states.lastError(Disconnected), ErrQueueNotFound) },
+	eventually(t, func() bool { return errors.Is(states.lastError(), ErrQueueNotFound) },
 		"the consumer should notice the deletion")
 	_, err := c.DeclareQueue(testContext(t, testTimeout), Queue{Name: queue, Type: Stream})
 	require.NoError(t, err)
@@ -281,7 +281,7 @@ func TestExclusiveConsumer(t *testing.T) {
 	runConsumer(t, c, queue, countInto(&second),
 		WithExclusive(),
 		WithStateChange(states.record))
-	eventually(t, func() bool { return errors.Is(states.lastError(Disconnected), ErrQueueInUse) },
+	eventually(t, func() bool { return errors.Is(states.lastError(), ErrQueueInUse) },
 		"the consumer should report why it is waiting")
 	require.NoError(t, stopFirst())
 	publishAll(t, uri, queue, "2")

@@ -167,12 +167,12 @@ func (l *stateLog) count(to State) (n int) {
 	return n
 }
 
-// lastError returns the error from the most recent transition to the given state.
-func (l *stateLog) lastError(to State) (err error) {
+// lastError returns the error from the most recent transition to the state Disconnected.
+func (l *stateLog) lastError() (err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.changes {
-		if c.To == to {
+		if c.To == Disconnected {
 			err = c.Err
 		}
 	}

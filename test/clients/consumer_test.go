@@ -35,7 +35,7 @@ func TestDeletedQueue(t *testing.T) {
 
 	_, err := dialBroker(t, uri).QueueDelete(queue, false, false, false)
 	require.NoError(t, err)
-	eventually(t, func() bool { return errors.Is(states.lastError(Disconnected), ErrQueueNotFound) },
+	eventually(t, func() bool { return errors.Is(states.lastError(), ErrQueueNotFound) },
 		"the consumer should report why it is waiting")
 
 	declareNamedQueue(t, uri, queue, nil)

@@ -166,7 +166,7 @@ func TestRefusedConnection(t *testing.T) {
 			require.Zero(t, publishError.Attempts)
 			assert.NotContains(t, err.Error(), "S3cret-Wr0ng")
 			// The callback runs asynchronously.
-			eventually(t, func() bool { return errors.Is(states.lastError(Disconnected), test.want) },
+			eventually(t, func() bool { return errors.Is(states.lastError(), test.want) },
 				"the state change should include the reason")
 
 			c, err := NewConsumer([]string{badURI}, queue, discard)

@@ -169,8 +169,8 @@ func testMajorityOnRemovedNodes(t *testing.T, s *livestack.Stack, c *cluster.Clu
 	requireNoTrace(t, s, scaledIn, "rabbit4", "rabbit5")
 }
 
-// Two stopped nodes are no longer members. The cluster has removed rabbit5, whose data is therefore not needed.
-// rabbit4 has since formed a cluster of its own, and has the only copy of that cluster's queues.
+// Two stopped nodes are no longer members. The cluster has removed rabbit5, whose data is therefore not
+// needed. rabbit4 has formed a cluster of its own, and has the only copy of that cluster's data.
 //
 //cluster:long
 func TestAScaleInKeepsTheDataOfAnotherCluster(t *testing.T) {
@@ -188,7 +188,7 @@ func TestAScaleInKeepsTheDataOfAnotherCluster(t *testing.T) {
 	s.Run(standalone.Name, "rabbitmqctl", "reset")
 	s.Run(standalone.Name, "rabbitmqctl", "eval", `application:set_env(rabbit, cluster_nodes, {[], disc}).`)
 	s.Run(standalone.Name, "rabbitmqctl", "start_app")
-	require.NoError(t, wait.Within(t.Context(), settleTimeout, time.Second, "the agent to record the new cluster",
+	require.NoError(t, wait.Within(t.Context(), settleTimeout, time.Second, "a record of the new cluster",
 		func(ctx context.Context) error {
 			origin, err := readOrigin(ctx)
 			if err == nil && bytes.Equal(origin, oldOrigin) {

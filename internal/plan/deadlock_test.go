@@ -365,3 +365,15 @@ func TestALeavingNodeIsNotDrainedWhileAnotherNodeIsStopping(t *testing.T) {
 
 	assert.Empty(t, plan.Plan(*state, desired).Actions)
 }
+
+// Two leaving nodes are drained, by an operator or because an observation missed the first of them. Neither
+// may stop while the other is about to stop, so the second node has to be revived.
+func TestAScaleInContinuesIfTwoLeavingNodesAreDrained(t *testing.T) {
+	state := serving(5)
+	nodeOf(state, 4).State = plan.Maintenance
+	nodeOf(state, 5).State = plan.Maintenance
+	desired := desiredStack(plan.ScopeReconcile, 1, 2, 3)
+	assert.Equal(t, []string{"revive 5"}, actionSummaries(plan.Plan(*state, desired)))
+	nodeOf(state, 5).State = plan.Serving
+	assert.Equal(t, []string{"stop-app 4"}, actionSummaries(plan.Plan(*state, desired)))
+}

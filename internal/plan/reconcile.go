@@ -273,7 +273,12 @@ func (p *planner) removeFirstLeavingNode(leaving []Node, matches func(Node) bool
 			return
 		}
 		canStop := p.try(p.stopLeaving(node.Name))
-		if !canStop && p.Metadata.Group.Leader == node.Name {
+		if canStop {
+			return
+		}
+		// Another drained node counts as being about to stop, so the two nodes would wait for each other.
+		p.reviveLeavingNodes(leaving[i+1:])
+		if p.Metadata.Group.Leader == node.Name {
 			// Revive the node so that it is drained again, which transfers the leadership of the metadata store.
 			p.try(p.revive(node.Name))
 		}

@@ -169,6 +169,24 @@ func testMajorityOnRemovedNodes(t *testing.T, s *livestack.Stack, c *cluster.Clu
 	requireNoTrace(t, s, scaledIn, "rabbit4", "rabbit5")
 }
 
+// An operator drains the nodes that are to be removed. Each of them then counts as being about to stop, which
+// must not keep the scale-in from stopping the other node.
+//
+//cluster:long
+func TestAScaleInRemovesNodesThatWereDrained(t *testing.T) {
+	s := livestack.New(t, map[string]any{"warren:nodes": 5})
+	c := openHealthy(t, s.MustUp())
+	declareQuorumQueue(t, c, "kept", 5)
+	publish(t, c, "kept")
+	s.Run("rabbit4", "rabbitmq-upgrade", "drain")
+	s.Run("rabbit5", "rabbitmq-upgrade", "drain")
+
+	s.Configure(map[string]any{"warren:nodes": 3})
+	scaledIn := openHealthy(t, s.MustUp())
+	requireMessages(t, scaledIn, "kept", 1)
+	requireNoTrace(t, s, scaledIn, "rabbit4", "rabbit5")
+}
+
 // Two stopped nodes are no longer members. The cluster has removed rabbit5, whose data is therefore not
 // needed. rabbit4 has formed a cluster of its own, and has the only copy of that cluster's data.
 //

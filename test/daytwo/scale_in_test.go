@@ -204,7 +204,9 @@ func TestAScaleInKeepsTheDataOfAnotherCluster(t *testing.T) {
 	require.NoError(t, err)
 	s.Run(standalone.Name, "rabbitmqctl", "stop_app")
 	s.Run(standalone.Name, "rabbitmqctl", "reset")
-	s.Run(standalone.Name, "rabbitmqctl", "eval", `application:set_env(rabbit, cluster_nodes, {[], disc}).`)
+	// Peer discovery would make the node join its old cluster again.
+	s.Run(standalone.Name, "sed", "-i", "/^cluster_formation/d", topology.RabbitMQConfPath)
+	s.Run(standalone.Name, "rabbitmqctl", "eval", `application:unset_env(rabbit, cluster_nodes).`)
 	s.Run(standalone.Name, "rabbitmqctl", "start_app")
 	require.NoError(t, wait.Within(t.Context(), settleTimeout, time.Second, "a record of the new cluster",
 		func(ctx context.Context) error {

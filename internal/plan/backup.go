@@ -58,11 +58,12 @@ func Backup(s State) BackupPlan {
 			}
 		}
 		_, covered := b.Sources[q.QueueID]
-		switch {
+		switch voters := q.countOnlineVoters().voters; {
 		case hasLeader && !covered:
 			b.Down = append(b.Down, q.QueueID)
-		// Stopping one replica leaves no majority.
-		case covered && len(replicaNodes)-1 < majority(q.countOnlineVoters().voters):
+		// Stopping one replica leaves no majority. Replicas that are offline now make no difference, because
+		// [StopForBackup] waits for them.
+		case covered && voters-1 < majority(voters):
 			b.Interrupted = append(b.Interrupted, q.QueueID)
 		}
 	}

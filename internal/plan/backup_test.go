@@ -17,6 +17,8 @@ func TestABackupCopiesFewNodes(t *testing.T) {
 	leaderless.Leader = ""
 	transient := classic("transient", 2)
 	transient.Durable = false
+	starting := quorum("starting", 2, 3, 1)
+	starting.Replicas[2].Online = plan.Known(false)
 	for name, tc := range map[string]struct {
 		state             *plan.State
 		nodes             []int
@@ -31,6 +33,9 @@ func TestABackupCopiesFewNodes(t *testing.T) {
 		"classic queues determine the nodes": {
 			state: serving(3, quorum("a", 1, 2, 3), classic("b", 2), classic("c", 3)),
 			nodes: []int{2, 3}, sources: map[string]int{"a": 3, "b": 2, "c": 3}, interrupted: []string{"b", "c"},
+		},
+		"a queue is not interrupted, because the backup waits for its third replica": {
+			state: serving(3, starting), nodes: []int{2}, sources: map[string]int{"starting": 2},
 		},
 		"a queue with two replicas is interrupted": {
 			state: serving(3, quorum("a", 2, 3), leaderless),

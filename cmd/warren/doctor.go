@@ -70,11 +70,13 @@ looks inside the nodes, one node at a time.
 			if err != nil {
 				return err
 			}
-			isFailure := func(d doctor.Diagnosis) bool { return d.Severity == doctor.Failure }
-			if slices.ContainsFunc(diagnoses, isFailure) {
-				return errUnhealthy
+			var failures []doctor.Kind
+			for _, diagnosis := range diagnoses {
+				if diagnosis.Severity == doctor.Failure {
+					failures = append(failures, doctor.Kind(diagnosis.Name))
+				}
 			}
-			return nil
+			return healthError(failures)
 		}),
 	}
 	cmd.Flags().BoolVar(&heal, "heal", false,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,9 +16,24 @@ import (
 	"warren/operate/doctor"
 )
 
-// errUnhealthy makes `warren status` and `warren doctor` exit with status 1 after they have printed a
-// failure.
-var errUnhealthy = errors.New("the cluster is not healthy")
+// These errors make `warren status` and `warren doctor` exit with status 1 after they have printed a failure.
+var (
+	errUnhealthy  = errors.New("the cluster is not healthy")
+	errNotChecked = errors.New("no failure was found, but some checks could not be made")
+)
+
+// healthError returns the error that sums up the kinds of the failures that a command has printed, or nil if
+// there are none. A check that could not be made fails the command, but does not make the cluster unhealthy.
+func healthError(failures []doctor.Kind) error {
+	switch {
+	case len(failures) == 0:
+		return nil
+	case slices.ContainsFunc(failures, func(kind doctor.Kind) bool { return kind != doctor.NotChecked }):
+		return errUnhealthy
+	default:
+		return errNotChecked
+	}
+}
 
 // exitStatusHelp explains the exit status that `warren status` and `warren doctor` have in common.
 const exitStatusHelp = `The exit status is 1 if clients are not served, if redundancy is lost,
@@ -76,10 +92,13 @@ unless you pass --queues.
 			if err := format.print(out, status, alerts); err != nil {
 				return err
 			}
-			if !status.Healthy() {
-				return errUnhealthy
+			var failures []doctor.Kind
+			for _, problem := range status.Problems() {
+				if problem.Severity == doctor.Failure {
+					failures = append(failures, problem.Kind)
+				}
 			}
-			return nil
+			return healthError(failures)
 		}),
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh the status until interrupted")

@@ -40,3 +40,10 @@ func TestStatusAsJSON(t *testing.T) {
 	assert.Equal(t, "exited", status.Nodes[1].State)
 	assert.NotContains(t, out.String(), "do not show this")
 }
+
+// A node can be too busy to be inspected while it serves all its clients.
+func TestACheckThatCouldNotBeMadeDoesNotAccuseTheCluster(t *testing.T) {
+	assert.NoError(t, healthError(nil))
+	assert.ErrorIs(t, healthError([]doctor.Kind{doctor.NotChecked}), errNotChecked)
+	assert.ErrorIs(t, healthError([]doctor.Kind{doctor.NotChecked, doctor.RaftSystemStopped}), errUnhealthy)
+}

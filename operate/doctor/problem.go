@@ -22,6 +22,8 @@ const (
 	MembershipMismatch = "membership-mismatch"
 	// LeftoverFault means that a fault was injected and never healed.
 	LeftoverFault = "leftover-fault"
+	// NotChecked means that a check could not be made. It says nothing about the health of the cluster.
+	NotChecked Kind = "not-checked"
 )
 
 // Severity indicates how serious a problem is.

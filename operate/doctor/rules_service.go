@@ -491,7 +491,7 @@ var missingLogRules = []rule[[]string]{{
 
 var uncheckedRules = []rule[string]{{
 	// This is a failure, because a check that could not run has not passed.
-	kind: "not-checked",
+	kind: NotChecked,
 	causes: append([]Kind{"client-check-failed", "process-hung", "management-unresponsive"},
 		nodeUnavailableKinds...),
 	check: func(_ *Status, reason string) string { return "could not " + reason },

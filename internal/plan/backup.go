@@ -58,16 +58,34 @@ func Backup(s State) BackupPlan {
 			}
 		}
 		_, covered := b.Sources[q.QueueID]
-		switch voters := q.countOnlineVoters().voters; {
+		switch {
 		case hasLeader && !covered:
 			b.Down = append(b.Down, q.QueueID)
-		// Stopping one replica leaves no majority. Replicas that are offline now make no difference, because
-		// [StopForBackup] waits for them.
-		case covered && voters-1 < majority(voters):
+		case covered && q.needsEveryVoter():
 			b.Interrupted = append(b.Interrupted, q.QueueID)
 		}
 	}
 	return b
+}
+
+// NewlyInterrupted returns the queues that would be unavailable if node stopped in the given state, although
+// they could spare a node when the backup was planned. They have lost a voter since then, and the operator
+// has not agreed to interrupt them.
+func (b BackupPlan) NewlyInterrupted(s State, node NodeName) (queues []QueueID) {
+	for _, q := range s.Queues {
+		_, planned := b.Sources[q.QueueID]
+		if planned && q.HasReplicaOn(node) && q.needsEveryVoter() && !slices.Contains(b.Interrupted, q.QueueID) {
+			queues = append(queues, q.QueueID)
+		}
+	}
+	return queues
+}
+
+// needsEveryVoter reports whether stopping one voter leaves no majority. Voters that are offline now make no
+// difference, because [StopForBackup] waits for them.
+func (g Group) needsEveryVoter() bool {
+	voters := g.countOnlineVoters().voters
+	return voters-1 < majority(voters)
 }
 
 // bestSource returns the serving node to copy next. uncovered maps each queue that is not covered yet to

@@ -68,6 +68,19 @@ func TestBackupDoesNotStopNodeThatAQueueNeeds(t *testing.T) {
 	assert.NotEmpty(t, plan.StopForBackup(rabbit(1), false).Unmet(*state, plan.Desired{}))
 }
 
+func TestBackupNoticesAQueueThatHasLostAVoterSinceItWasPlanned(t *testing.T) {
+	planned := serving(3, quorum("removed", 1, 2, 3), quorum("rebuilt", 1, 2, 3), quorum("two", 1, 2))
+	backup := plan.Backup(*planned)
+	assert.Empty(t, backup.NewlyInterrupted(*planned, rabbit(1)))
+
+	removed, rebuilt := quorum("removed", 1, 2), quorum("rebuilt", 1, 2, 3)
+	rebuilt.Replicas[2].Voter = plan.Known(false)
+	later := serving(3, removed, rebuilt, quorum("two", 1, 2), classic("declared later", 1))
+	assert.ElementsMatch(t, []plan.QueueID{removed.QueueID, rebuilt.QueueID},
+		backup.NewlyInterrupted(*later, rabbit(1)))
+	assert.NotContains(t, backup.NewlyInterrupted(*later, rabbit(3)), removed.QueueID)
+}
+
 func TestBackupStopsASecondNodeIfEveryQueueCanSpareIt(t *testing.T) {
 	state := withNodeState(serving(5, quorum("a", 1, 2, 3, 4, 5), quorum("b", 1, 2, 3)), plan.Down, 5)
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3, 4, 5)

@@ -731,6 +731,56 @@ func TestABackupWhileOneOfFiveNodesIsDown(t *testing.T) {
 	s.waitHealthy()
 }
 
+// A queue has three replicas when the backup is planned, so the operator is not asked to accept an
+// interruption. It then loses a replica, as it does while an agent rebuilds that replica.
+//
+//cluster:long
+func TestABackupWaitsForAQueueThatHasLostAReplica(t *testing.T) {
+	s := newBackupFixture(t, 3)
+	s.fill(newLedger(t), 0, "orders", 100)
+	third := s.c.Nodes()[2]
+	changeMember := func(command string) {
+		_, err := s.c.Run(t.Context(), s.c.Nodes()[0].Container,
+			"rabbitmq-queues", command, "orders", third.NodeName)
+		require.NoError(t, err)
+	}
+	// The stopped replica delays the backup until the test has removed it. The loop undoes the agent's repair.
+	_, err := s.c.Run(t.Context(), third.Container, "rabbitmqctl", "eval", `
+		Replica = {list_to_atom("%2F_orders"), node()},
+		Stop = fun Stop() -> catch ra:stop_server(quorum_queues, Replica), timer:sleep(100), Stop() end,
+		register(test_stopper, spawn(Stop)).`)
+	require.NoError(t, err)
+
+	// The backup needs a few seconds to observe the cluster, and to stop a node.
+	const enoughToStopANode = 20 * time.Second
+	var removedAt time.Time
+	restored := false
+	wasKilled := s.killWhen(func(output string) bool {
+		switch {
+		case restored:
+		case strings.Contains(output, "Stopping rabbit"):
+			return true
+		case removedAt.IsZero():
+			// The backup creates its key once it has made its plan.
+			if _, err := os.Stat(filepath.Join(s.archiveDir, "key")); err == nil {
+				changeMember("delete_member")
+				removedAt = time.Now()
+				_, err = s.c.Run(t.Context(), third.Container, "rabbitmqctl", "eval",
+					"exit(whereis(test_stopper), kill).")
+				require.NoError(t, err)
+			}
+		case time.Since(removedAt) > enoughToStopANode:
+			changeMember("add_member")
+			restored = true
+		}
+		return false
+	}, s.archiveCommand("backup", "archive")...)
+	require.False(t, wasKilled, "the backup stopped a node although the queue could not spare it")
+	assert.Equal(t, outcome{saved: 100, restored: 100},
+		s.outcomes(s.archiveCommand("backup", "archive", "--check")...)["orders"])
+	s.waitHealthy()
+}
+
 //cluster:long
 func TestBackupsMoveToOtherHosts(t *testing.T) {
 	lab := labtest.Start(t, "bkp", 6)

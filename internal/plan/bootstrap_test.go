@@ -127,3 +127,13 @@ func TestASilentNodeWithDataOfAnotherClusterIsNotDeleted(t *testing.T) {
 		})
 	}
 }
+
+// The agents do not know of a node that has been forgotten and has no container, so its membership is unknown
+// although the cluster is running.
+func TestAVolumeThatCannotBeReadIsNotDeleted(t *testing.T) {
+	state := serving(4)
+	n := nodeOf(state, 4)
+	*n = plan.Node{Name: n.Name, State: plan.Down, HasContainer: plan.Known(false)}
+	refusals := plan.Plan(*state, desiredStack(plan.ScopeDeployment, 1, 2, 3)).Refusals
+	assert.Equal(t, []plan.RefusalKind{plan.UnreadableVolume}, refusalKinds(refusals))
+}

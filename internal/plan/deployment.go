@@ -351,19 +351,24 @@ func (p *planner) refuseDeletingNodesInOtherClusters() {
 // refuseUnknownMembers refuses to remove nodes whose membership is unknown, because it is then also unknown
 // which data exists only on them. This includes an empty node with a container, which could form a cluster
 // at any moment. It reports whether it added a refusal.
-func (p *planner) refuseUnknownMembers() bool {
+func (p *planner) refuseUnknownMembers() (refused bool) {
 	var nodes []NodeName
 	for _, n := range p.Nodes {
 		_, known := n.Member.Get()
 		if p.Desired.Contains(n.Name) || known && len(p.Members) > 0 {
 			continue
 		}
-		if !n.HasData.Is(false) || !n.HasContainer.Is(false) {
+		switch {
+		case n.HasData.Is(false) && n.HasContainer.Is(false):
+		case len(p.Members) > 0 && n.HasContainer.Is(false):
+			// The cluster has listed its members, so only the volume tells of this node.
+			refused = p.refuse(Refusal{Kind: UnreadableVolume, Rule: RuleOnlyCopy, Nodes: []NodeName{n.Name}})
+		default:
 			nodes = append(nodes, n.Name)
 		}
 	}
 	if len(nodes) == 0 {
-		return false
+		return refused
 	}
 	return p.refuse(Refusal{Kind: MembershipUnknown, Rule: RuleOnlyCopy, Nodes: nodes})
 }

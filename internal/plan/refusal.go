@@ -58,6 +58,9 @@ const (
 	// MembershipUnknown means that nodes would be removed while no cluster with a majority is running to
 	// report its members.
 	MembershipUnknown RefusalKind = "nobody-to-ask"
+	// UnreadableVolume means that the volume of a node would be deleted, although the node is not a member and
+	// has no container through which the volume could be read.
+	UnreadableVolume RefusalKind = "unreadable-volume"
 	// LastMnesiaNode means that a cluster that uses Mnesia would shrink to a single node.
 	LastMnesiaNode RefusalKind = "last-of-mnesia"
 	// QueueMinorityOnRemoval means that a leaving node has a replica of a queue that has no majority.
@@ -178,6 +181,12 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 			"the cluster is running.",
 			english.List(r.Nodes), plural(len(r.Nodes), "this node", "these nodes"),
 			plural(len(r.Nodes), "it", "them"))
+	},
+	UnreadableVolume: func(r Refusal) string {
+		return fmt.Sprintf("%s is not a member of the cluster and has no container, so Warren cannot check "+
+			"whether its volume has the only copy of another cluster's data. Back up the volume, or make sure that "+
+			"it is not needed. Then remove the volume, and run `pulumi up`.",
+			english.List(r.Nodes))
 	},
 	LastMnesiaNode: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot be the last node of this cluster. With the Mnesia metadata store, a node "+

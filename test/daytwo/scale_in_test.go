@@ -225,7 +225,11 @@ func TestAScaleInKeepsTheDataOfAnotherCluster(t *testing.T) {
 	_, err = readOrigin(t.Context())
 	require.NoError(t, err, "rabbit4 must keep its data")
 
-	removeNode(t, c, standalone) // This is what the refusal advises.
+	require.NoError(t, c.Docker().Remove(t.Context(), standalone.Container))
+	_, err = s.Up(t.Context())
+	require.ErrorContains(t, err, "rabbit@rabbit4 is not a member of the cluster and has no container")
+
+	removeNode(t, c, standalone) // This is what the refusals advise.
 	requireNoTrace(t, s, openHealthy(t, s.MustUp()), "rabbit4", "rabbit5")
 }
 

@@ -61,6 +61,7 @@ func Backup(s State) BackupPlan {
 		switch {
 		case hasLeader && !covered:
 			b.Down = append(b.Down, q.QueueID)
+		// Voters that are offline now make no difference, because [StopForBackup] waits for them.
 		case covered && q.needsEveryVoter():
 			b.Interrupted = append(b.Interrupted, q.QueueID)
 		}
@@ -79,13 +80,6 @@ func (b BackupPlan) NewlyInterrupted(s State, node NodeName) (queues []QueueID) 
 		}
 	}
 	return queues
-}
-
-// needsEveryVoter reports whether stopping one voter leaves no majority. Voters that are offline now make no
-// difference, because [StopForBackup] waits for them.
-func (g Group) needsEveryVoter() bool {
-	voters := g.countOnlineVoters().voters
-	return voters-1 < majority(voters)
 }
 
 // bestSource returns the serving node to copy next. uncovered maps each queue that is not covered yet to

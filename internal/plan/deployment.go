@@ -361,7 +361,7 @@ func (p *planner) refuseUnknownMembers() (refused bool) {
 		switch {
 		case n.HasData.Is(false) && n.HasContainer.Is(false):
 		case len(p.Members) > 0 && n.HasContainer.Is(false):
-			// The cluster has listed its members, so only the volume tells of this node.
+			// The cluster has listed its members, and this node is not among them. Only its volume is left.
 			refused = p.refuse(Refusal{Kind: UnreadableVolume, Rule: RuleOnlyCopy, Nodes: []NodeName{n.Name}})
 		default:
 			nodes = append(nodes, n.Name)

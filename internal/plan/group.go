@@ -92,6 +92,13 @@ func (g Group) countOnlineVoters() voterCount {
 	return g.countVotersFunc(func(r Replica) bool { return r.Online.Is(true) })
 }
 
+// needsEveryVoter reports whether the group has too few voters to keep a majority if one of them stops, even
+// if all the others are online.
+func (g Group) needsEveryVoter() bool {
+	voters := g.countOnlineVoters().voters
+	return voters-1 < majority(voters)
+}
+
 // HasMajority reports whether a majority of the voters is online. A replica counts as a voter unless it is
 // known to be a non-voter.
 func (g Group) HasMajority() bool { return g.countOnlineVoters().hasMajority() }

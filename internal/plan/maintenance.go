@@ -22,10 +22,10 @@ func ImpactOfStop(s State, node NodeName) Impact {
 	everyNodeRemains := func(NodeName) bool { return true }
 	for i := range s.Queues {
 		q := &s.Queues[i]
-		switch voters := q.countOnlineVoters().voters; {
+		switch {
 		case q.Exclusive:
 		case q.Replicated():
-			if r, found := q.ReplicaOn(node); found && !r.Voter.Is(false) && voters-1 < majority(voters) {
+			if r, found := q.ReplicaOn(node); found && !r.Voter.Is(false) && q.needsEveryVoter() {
 				impact.LoseMajority = append(impact.LoseMajority, q.QueueID)
 			}
 		case !q.existsOnlyOn(node, everyNodeRemains):

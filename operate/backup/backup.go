@@ -398,7 +398,7 @@ func (d *draft) awaitTurn(
 		if err := checkCanSpare(state, self); err != nil {
 			return state, wait.Abort(err)
 		}
-		// The missing replicas may be being rebuilt, so it is worth waiting for them.
+		// An agent may be rebuilding the missing replicas, so it is worth waiting for them.
 		if shrunk := p.NewlyInterrupted(state, self); len(shrunk) > 0 {
 			return state, wait.AtStage(len(shrunk), fmt.Errorf("stopping it would interrupt %s, because a replica "+
 				"has been removed since the backup began", formatQueues(shrunk, maxListedQueues)))

@@ -19,7 +19,7 @@ import (
 // These errors make `warren status` and `warren doctor` exit with status 1 after they have printed a failure.
 var (
 	errUnhealthy  = errors.New("the cluster is not healthy")
-	errNotChecked = errors.New("no failure was found, but some checks could not be made")
+	errNotChecked = errors.New("some checks could not be made, so the health of the cluster is unknown")
 )
 
 // healthError returns the error that sums up the kinds of the failures that a command has printed, or nil if

@@ -174,8 +174,7 @@ const (
 	// PruneVariable, if it is "1", makes a deployment delete objects that are no longer in the definitions
 	// files.
 	PruneVariable = "WARREN_PRUNE"
-	// AcceptLossVariable, if it is "1", lets a deployment restart a node whose classic queues then drop the
-	// messages over their length limit, or miss messages from delay queues.
+	// AcceptLossVariable, if it is "1", lets a deployment discard messages.
 	AcceptLossVariable = "WARREN_ACCEPT_LOSS"
 	// SkipValidationVariable is read by the Pulumi program. If it is "1", new settings are deployed without
 	// booting a temporary node, and new images are deployed without a self-test.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"warren/internal/english"
+	"warren/internal/observe"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/fault"
@@ -85,6 +86,11 @@ func (o Options) prepareScenarios(ctx context.Context, env scenario.StackEnv) ([
 func (o Options) begin(
 	ctx context.Context, c *cluster.Cluster, faults []fault.Fault, expected time.Duration,
 ) error {
+	if c.HasMessagesAtRisk(ctx) {
+		if err := c.AwaitNoLoss(ctx, observe.Restart{AcceptLoss: o.AcceptLoss, Warn: o.progress()}); err != nil {
+			return fmt.Errorf("no fault was injected, because faults restart nodes: %w", err)
+		}
+	}
 	missing := missingImages(c, faults)
 	expected += time.Duration(len(missing)) * imageBuildTime
 	o.progress().Printf("Verifying stack %s. This takes about %s.", c.Stack(),

@@ -85,6 +85,9 @@ type Options struct {
 	// DrainTimeout is how long the consumers wait for another message at the end of a scenario, before the
 	// missing messages count as lost. The default is two minutes.
 	DrainTimeout time.Duration
+	// AcceptLoss injects faults even if restarting a node discards messages of applications, such as transient
+	// messages in classic queues.
+	AcceptLoss bool
 	// Speed is the speed of the machine from the report of an earlier run. The faults' time limits are extended
 	// on a slow machine. By default, a first scenario measures the speed by restarting a node.
 	Speed history.Speed

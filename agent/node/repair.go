@@ -130,8 +130,8 @@ type situation struct {
 	RestartError error
 }
 
-// lengthLimitError is a RestartError that an operator can overrule. See [peer.Problem.OverLimit].
-type lengthLimitError struct{ error }
+// lossError is a RestartError that an operator can overrule. See [peer.Problem.WouldDiscard].
+type lossError struct{ error }
 
 // repairPlan is the decision about a node's problems.
 type repairPlan struct {
@@ -156,8 +156,8 @@ func planRepairs(s situation) repairPlan {
 		}
 		p.Exhausted = exhaustsBudget(p.Attempts)
 		p.Obstacle = s.obstacleTo(p)
-		if limitErr, ok := errors.AsType[lengthLimitError](s.RestartError); ok {
-			p.OverLimit = p.Obstacle == limitErr.Error()
+		if lossErr, ok := errors.AsType[lossError](s.RestartError); ok {
+			p.WouldDiscard = p.Obstacle == lossErr.Error()
 		}
 		plan.Problems = append(plan.Problems, p)
 		if p.Obstacle != "" || !backoffHasPassed(attempts, s.Now) || p.Rebuild && rebuilds == maxRebuilds {

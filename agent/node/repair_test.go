@@ -222,11 +222,11 @@ func TestOnlyALengthLimitCanBeOverruled(t *testing.T) {
 	problems := []problem{confirmedProblem(peer.RaftSystemStopped)}
 	overLimit := func(s situation) bool {
 		s.Problems = problems
-		return planRepairs(s).Problems[0].OverLimit
+		return planRepairs(s).Problems[0].WouldDiscard
 	}
-	assert.True(t, overLimit(situation{RestartError: lengthLimitError{assert.AnError}}))
+	assert.True(t, overLimit(situation{RestartError: lossError{assert.AnError}}))
 	assert.False(t, overLimit(situation{RestartError: assert.AnError}))
-	assert.False(t, overLimit(situation{RestartError: lengthLimitError{assert.AnError}, Disabled: true}))
+	assert.False(t, overLimit(situation{RestartError: lossError{assert.AnError}, Disabled: true}))
 }
 
 func TestHazardsOutlastAGapInTheInspections(t *testing.T) {

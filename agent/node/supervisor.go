@@ -161,9 +161,9 @@ func (s *supervisor) checkSafety(ctx context.Context, current *situation, due []
 		current.RestartError = errors.New("the node has no data for a replica whose queue has no leader, and a " +
 			"restart would let that replica vote. `warren up` explains how to save the queue")
 	case p.isHang():
-		current.RestartError = s.checkLengthLimits(ctx, p, s.peerEvaluator(peers))
+		current.RestartError = s.checkLoss(ctx, p, s.peerEvaluator(peers))
 	default:
-		current.RestartError = s.checkLengthLimits(ctx, p, s.ownEvaluator())
+		current.RestartError = s.checkLoss(ctx, p, s.ownEvaluator())
 	}
 }
 
@@ -212,16 +212,16 @@ func (s *supervisor) checkDisk() error {
 	return os.Remove(testFile)
 }
 
-// checkLengthLimits returns an error if the repair of a problem must wait for a classic queue that is over
-// its length limit. It logs the queues whose loss is unavoidable. source evaluates the query.
-func (s *supervisor) checkLengthLimits(ctx context.Context, p problem, source erlang.Evaluator) error {
-	err := observe.CheckLengthLimits(ctx, observe.Restart{
+// checkLoss returns an error if the repair of a problem must wait, because it would discard messages. It
+// logs the queues whose loss is unavoidable. source evaluates the query.
+func (s *supervisor) checkLoss(ctx context.Context, p problem, source erlang.Evaluator) error {
+	err := observe.Restart{
 		Node: s.desired.Self, Evaluate: source,
 		AlreadyStopped: p.Kind != peer.RaftSystemStopped, Unresponsive: p.isMetadataSystem(),
 		Warn: func(line string) { s.log.Warn("messages may be dropped", "kind", p.Kind, "detail", line) },
-	})
+	}.Check(ctx)
 	if err != nil {
-		return lengthLimitError{err}
+		return lossError{err}
 	}
 	return nil
 }
@@ -258,7 +258,7 @@ func (s *supervisor) recordAttempts(due []problem) error {
 // repair makes the repairs that take place inside the running node.
 func (s *supervisor) repair(ctx context.Context, due []problem) {
 	if i := slices.IndexFunc(due, func(p problem) bool { return p.Kind == peer.VHostStopped }); i >= 0 {
-		if err := s.checkLengthLimits(ctx, due[i], s.ownEvaluator()); err != nil {
+		if err := s.checkLoss(ctx, due[i], s.ownEvaluator()); err != nil {
 			return // The queues have already stopped, so this only happens if ctx is done.
 		}
 	}

@@ -80,7 +80,7 @@ func RunJob(ctx context.Context, desired plan.Desired, cookie string, log *slog.
 func (j *job) converge(ctx context.Context) (plan.State, error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	guard := limitGuard{j.executor, j.rabbit.Evaluator, j.desired.AcceptLoss, j.log, fail}
+	guard := lossGuard{j.executor, j.rabbit.Evaluator, j.desired.AcceptLoss, j.log, fail}
 	history := newRestartHistory(j.observer, guard)
 	l := &Loop{
 		Observer: history, Actor: history, Log: j.log,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"warren/internal/observe"
@@ -94,9 +95,9 @@ func (h *restartHistory) annotate(began time.Time, state plan.State) plan.State 
 	return state
 }
 
-// limitGuard wraps the actor of a job. It calls [observe.CheckLengthLimits] before a repair restarts classic
-// queues, and fails the job if the repair would have to wait.
-type limitGuard struct {
+// lossGuard wraps the actor of a job. It calls [observe.Restart.Check] before an action stops classic queues,
+// and fails the job if the action would have to wait.
+type lossGuard struct {
 	Actor
 	evaluator  func(node string) erlang.Evaluator
 	acceptLoss bool
@@ -105,18 +106,20 @@ type limitGuard struct {
 }
 
 // Do implements [Actor].
-func (g limitGuard) Do(ctx context.Context, action plan.Action, state plan.State) error {
+func (g lossGuard) Do(ctx context.Context, action plan.Action, state plan.State) error {
 	node, _ := state.Node(action.Node)
 	restartsNode := action.Verb == plan.RestartNode && node.QueuesStopped
 	restartsVHosts := action.Verb == plan.RestartProcesses && len(node.StoppedServices) > 0
-	if restartsNode || restartsVHosts {
-		err := observe.CheckLengthLimits(ctx, observe.Restart{
+	removesNode := action.Verb == plan.DrainNode && plan.RestartMayDiscard(state, node.Name) &&
+		slices.ContainsFunc(action.Preconditions, func(c plan.Condition) bool { return c.Predicate == plan.IsLeaving })
+	if restartsNode || restartsVHosts || removesNode {
+		err := observe.Restart{
 			Node: node.Name, Evaluate: g.evaluator(string(node.Name)), AlreadyStopped: restartsVHosts,
 			Unresponsive: node.Unresponsive(), AcceptLoss: g.acceptLoss,
 			Warn: func(line string) { g.log.Warn(line) },
-		})
+		}.Check(ctx)
 		if err != nil {
-			err = fmt.Errorf("%s was not restarted: %w", node.Name.Host(), err)
+			err = fmt.Errorf("%s was not stopped: %w", node.Name.Host(), err)
 			g.failJob(err)
 			return err
 		}

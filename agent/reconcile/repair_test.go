@@ -47,7 +47,8 @@ func TestOnlyCompletedRestartsJustifyARebuild(t *testing.T) {
 func TestAQueueOverItsLimitFailsAJobOrIsNamed(t *testing.T) {
 	evaluator := func(string) erlang.Evaluator {
 		return func(context.Context, string) (string, error) {
-			return "warren-answer:" + base64.StdEncoding.EncodeToString([]byte(`{"result":[{"name":"full"}]}`)), nil
+			const answer = `{"result": {"losses": [{"name": "full", "cause": "over_limit", "messages": 1}]}}`
+			return "warren-answer:" + base64.StdEncoding.EncodeToString([]byte(answer)), nil
 		}
 	}
 	state := plan.State{Nodes: []plan.Node{
@@ -64,7 +65,7 @@ func TestAQueueOverItsLimitFailsAJobOrIsNamed(t *testing.T) {
 		var log strings.Builder
 		ctx, fail := context.WithCancelCause(t.Context())
 		logger := slog.New(slog.NewTextHandler(&log, nil))
-		guard := limitGuard{fixedActor{}, evaluator, test.acceptLoss, logger, fail}
+		guard := lossGuard{fixedActor{}, evaluator, test.acceptLoss, logger, fail}
 
 		err := guard.Do(ctx, plan.Action{Verb: test.verb, Node: "rabbit@rabbit1"}, state)
 

@@ -22,7 +22,9 @@ import (
 
 // archiveFlags contains the flags shared by the commands that write or read an archive.
 type archiveFlags struct {
-	key backup.KeyOptions
+	// acceptLoss accepts that stopping a node discards messages.
+	acceptLoss bool
+	key        backup.KeyOptions
 	// image is the RabbitMQ image with which to open the archive's data.
 	image string
 	// yes skips confirmation prompts.
@@ -75,7 +77,6 @@ type backupFlags struct {
 	// check tests an existing archive instead of writing one. partial accepts an archive that is missing
 	// durable queues.
 	check, partial bool
-	acceptLoss     bool
 	// keep is the number of archives to keep in the directory, or 0 to keep all.
 	keep int
 	// alertAfter is the time after which an alert fires, unless a newer backup or check has succeeded.
@@ -92,6 +93,7 @@ func newBackup(opts *options) *cobra.Command {
 The archive contains every message that was confirmed before the backup started and that no consumer had
 acknowledged when the backup finished. The backup fails if a durable queue cannot be saved, unless you pass
 --partial. At least one node is restarted. If that affects a durable queue, you are asked to confirm first.
+If the restart would discard messages, the backup picks another node, waits for their consumers, or refuses.
 
 The first backup creates a key pair. The private key is written to the file that --key names, and the
 cluster stores the public key. Later backups do not need the key file, but every restore and check does, so
@@ -207,9 +209,10 @@ func printField(out io.Writer, label string, values ...string) {
 // archiveOptions returns the options for writing an archive of the stack.
 func (o *options) archiveOptions(cmd *cobra.Command, flags archiveFlags) backup.Options {
 	return backup.Options{
-		Key:      flags.key,
-		Progress: progress.To(cmd.ErrOrStderr()),
-		Confirm:  func(text string) error { return confirm(cmd, flags.yes, text) },
+		Key:        flags.key,
+		AcceptLoss: flags.acceptLoss,
+		Progress:   progress.To(cmd.ErrOrStderr()),
+		Confirm:    func(text string) error { return confirm(cmd, flags.yes, text) },
 		// Stack returns the stack's files to include in the archive, and descriptions of anything that is
 		// omitted.
 		Stack: func(ctx context.Context) (map[string][]byte, []string, error) {
@@ -232,7 +235,7 @@ func (o *options) writeBackup(cmd *cobra.Command, name string, flags backupFlags
 		Options: o.archiveOptions(cmd, flags.archiveFlags),
 		Path:    name, Stdout: out, Keep: flags.keep, AlertAfter: flags.alertAfter,
 	}
-	saveOptions.Partial, saveOptions.AcceptLoss = flags.partial, flags.acceptLoss
+	saveOptions.Partial = flags.partial
 	if saveOptions.ToStdout() {
 		if terminal.Is(out) {
 			return errors.New("an archive cannot be written to a terminal: specify a file, or pipe the output to " +

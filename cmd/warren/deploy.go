@@ -28,7 +28,7 @@ func newPreview(opts *options) *cobra.Command {
 		Short: "Show the changes that \"warren up\" would make",
 		Long: `Show the changes that "warren up" would make to the cluster, or the reason why it would refuse to
 make them. The command fetches the stack's images, but does not change the cluster. With --upgrade,
---prune or --lost, it only shows what "warren up" would do with the same flag.
+--prune, --lost or --accept-loss, it only shows what "warren up" would do with the same flag.
 
 Arguments after "--" are passed to Pulumi.`,
 		Example: `  # Preview the next deployment
@@ -59,7 +59,9 @@ For a protected stack, the command shows the changes and asks for confirmation f
 terminal, a deployment that restarts or removes a node or a load balancer of a protected stack
 requires --yes.
 
-With --prune, you accept that messages are lost if clients still publish to a removed queue.
+A deployment that would discard messages waits for their consumers, or is refused unless you pass
+--accept-loss. With --prune, you accept that messages are lost if clients still publish to a removed
+queue.
 
 Arguments after "--" are passed to Pulumi.`,
 		Example: `  # Deploy the project's only stack
@@ -90,7 +92,16 @@ Arguments after "--" are passed to Pulumi.`,
 	})
 	addDeploymentFlags(cmd, &flags)
 	cmd.Flags().BoolVarP(&flags.Yes, "yes", "y", false, "deploy a protected stack without asking")
-	addAcceptLossFlag(cmd, &flags.AcceptLoss)
+	cmd.PreRun = func(cmd *cobra.Command, _ []string) {
+		flags.MessagesAtRisk = func() bool {
+			c, err := opts.open(cmd.Context())
+			if err != nil {
+				return false // The stack has not been deployed, or the deployment reports the problem.
+			}
+			defer c.Close()
+			return c.HasMessagesAtRisk(cmd.Context())
+		}
+	}
 	return cmd
 }
 
@@ -103,6 +114,7 @@ func addDeploymentFlags(cmd *cobra.Command, flags *deploy.Options) {
 		"remove items that are no longer in the definitions files (refused if they have messages or consumers)")
 	cmd.Flags().BoolVar(&flags.Lost, "lost", false,
 		"confirm that any data that cannot be found is lost; if none is found, create a new cluster")
+	addAcceptLossFlag(cmd, &flags.AcceptLoss)
 }
 
 func newDown(opts *options) *cobra.Command {

@@ -37,10 +37,10 @@ transfers its queue leaders to other nodes, and stops it. The node stays stopped
 until you run "warren start" or "warren up".
 
 The command refuses to stop a node if another node is down, or if a queue would lose its majority. If
-the node hosts classic queues, the command lists them and asks for confirmation.
+the node hosts classic queues, the command lists them and asks for confirmation. If the stop would discard
+messages, the command waits for their consumers, or refuses unless you pass --accept-loss.
 
-With --all, all nodes stop at once. Clients must wait until the cluster is started again, but
-persistent messages in durable queues are kept.`,
+With --all, all nodes stop at once. Clients must wait until the cluster is started again.`,
 		Example: `  # Stop one node before you reboot its host
   warren stop rabbit2
 
@@ -81,10 +81,10 @@ persistent messages in durable queues are kept.`,
 	return cmd
 }
 
-// addAcceptLossFlag adds the flag that overrules an [observe.LossError] to a command that restarts nodes.
+// addAcceptLossFlag adds the flag that overrules an [observe.LossError] to a command.
 func addAcceptLossFlag(cmd *cobra.Command, value *bool) {
 	cmd.Flags().BoolVar(value, observe.AcceptLossFlag, false,
-		"restart a node even if its classic queues are over their length limit or await delayed messages")
+		"continue even if that discards messages, such as transient messages in the classic queues of a node")
 }
 
 // stopNodes stops the node named in args, or all nodes if args is empty.

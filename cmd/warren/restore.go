@@ -268,6 +268,7 @@ to point to a new machine, but do not change its name.`,
 	}
 	flags.addKeyFlag(cmd)
 	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
+	addAcceptLossFlag(cmd, &flags.acceptLoss)
 	return cmd
 }
 

@@ -132,6 +132,7 @@ func (v *verifyFlags) addTrafficFlags(cmd *cobra.Command, defaultWorkload string
 			"node); with many-queues, it must be at least --queues divided by 5")
 	flags.IntVar(&v.settings.Queues, "queues", 0, fmt.Sprintf(
 		"number of queues in the many-queues workload, which share the rate (default %d)", traffic.DefaultQueues))
+	addAcceptLossFlag(cmd, &v.settings.AcceptLoss)
 	flags.IntVar(&v.settings.Size, "size", verify.DefaultSize, "message size in bytes")
 	flags.StringVar(&v.settings.ReportDir, "report", "report", "`DIRECTORY` to write the report to")
 	flags.BoolVar(&v.settings.Shrink, "shrink", false,

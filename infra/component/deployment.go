@@ -337,6 +337,9 @@ func (d *deployment) check(ctx *pulumi.Context) error {
 	if err := d.Live.CheckLocalMessages(d.Topology); err != nil {
 		return err
 	}
+	if err := d.Live.ForecastDepartures(ctx.Context(), d.Topology, showProgress(ctx)); err != nil {
+		return err
+	}
 	// The self-test of a new image takes a while, and applications may have declared queues in the meantime.
 	const maxDefinitionsAge = 5 * time.Second
 	if time.Since(readAt) > maxDefinitionsAge {

@@ -17,7 +17,7 @@ import (
 // removeOldContainer prepares a node for a new container. It first tests the new settings on a temporary
 // node outside the cluster. It then waits until the planner allows the node to stop,
 // stops the node gracefully, and removes its container. During a preview, it only checks that the planner
-// does not refuse the replacement, and that the node would not lose a plugin that is in use.
+// does not refuse the replacement, and that the node would lose neither messages nor a plugin that is in use.
 func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Context) error {
 	cluster := a.Topology
 	if err := a.Live.CheckReplace(cluster, a.node); err != nil {
@@ -38,7 +38,7 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 		return err
 	}
 	if pulumiCtx.DryRun() {
-		return nil
+		return a.Live.ForecastStop(ctx, oldEngine, cluster, a.node, warn)
 	}
 	if err := a.validate(ctx, pulumiCtx); err != nil {
 		return err
@@ -58,7 +58,8 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 		if err := a.Live.RepairBeforeStop(ctx, a.Engines, cluster, a.group, a.node); err != nil {
 			warn.Printf("the stopped replicas could not be repaired before the restart of %s: %v", a.node.Name, err)
 		}
-		if err := a.Live.AwaitSafeToStop(ctx, a.Engines, cluster, a.group, a.node, guard, warn); err != nil {
+		err := a.Live.AwaitSafeToStop(ctx, a.Engines, oldEngine, cluster, a.group, a.node, guard, warn)
+		if err != nil {
 			return err
 		}
 	}

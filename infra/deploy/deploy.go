@@ -47,8 +47,12 @@ type Options struct {
 	// Prune removes objects that are no longer in the definitions files, unless they have messages or
 	// consumers.
 	Prune bool
-	// AcceptLoss accepts that classic queues lose messages when a node restarts; see observe.LossError.
+	// AcceptLoss accepts that the deployment discards messages; see observe.LossError.
 	AcceptLoss bool
+	// MessagesAtRisk reports whether restarting some node would discard messages. Up then previews the
+	// deployment first, because only Pulumi knows which nodes it restarts, and a refusal must come before the
+	// first of them. It may be nil.
+	MessagesAtRisk func() bool
 	// PulumiFlags contains extra flags for `pulumi preview`, `up` or `destroy`.
 	PulumiFlags []string
 	// Stdout and Stderr receive the output of Pulumi and of this package. They default to os.Stdout and
@@ -300,6 +304,12 @@ func (s *Stack) up(ctx context.Context) error {
 	switch {
 	case s.opts.Yes || !s.settings.protected():
 		// No confirmation is needed.
+		if !created && !s.opts.AcceptLoss && s.opts.MessagesAtRisk != nil && s.opts.MessagesAtRisk() {
+			s.progress.Printf("Checking whether the deployment would discard messages.")
+			if _, err := s.previewSilently(ctx); err != nil {
+				return err
+			}
+		}
 	case terminal.Is(os.Stdin) && terminal.Is(s.opts.Stdout):
 		return s.runOperation(ctx, "up") // Pulumi shows a preview and asks for confirmation.
 	case len(st.ofType(containerType)) > 0 || st.lastDeployment().Deployed:

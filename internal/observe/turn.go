@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -24,8 +23,9 @@ type Turn struct {
 	// Node is the node that is about to stop, and Evaluate evaluates Erlang code on that node.
 	Node     plan.NodeName
 	Evaluate erlang.Evaluator
-	// Action is the planner's action that stops the node. Desired is the desired state of the cluster, which
-	// is needed to check the action's preconditions.
+	// Policy is the command's policy, and Action is the planner's action that stops the node. Desired is the
+	// desired state of the cluster, which is needed to check the action's preconditions.
+	Policy  plan.StopPolicy
 	Action  plan.Action
 	Desired plan.Desired
 	// Guard keeps other commands from stopping a node on the strength of the same observation. It may only be
@@ -37,7 +37,7 @@ type Turn struct {
 	// Ready checks additional conditions once the action's preconditions hold, and returns an error if the
 	// wait must continue. It may be nil.
 	Ready func(context.Context, plan.State) error
-	// Warn is called if the node is allowed to stop although its classic queues may drop messages.
+	// Warn is described in [Restart].
 	Warn progress.Func
 }
 
@@ -57,12 +57,8 @@ func (e NotSafeError) Error() string {
 	return "that is not safe until " + strings.Join(texts, " and ")
 }
 
-// LossError means that a restart would lose messages, which the operator can accept with [AcceptLossFlag]. It
-// is an [OverLimitError] or a [DelayedMessagesError].
-type LossError interface {
-	error
-	isLoss()
-}
+// policyError means that the command's policy refuses to stop the node.
+type policyError struct{ error }
 
 // RefusedError means that a node must not be restarted, and that waiting will not change that.
 type RefusedError struct{ plan.Refusal }
@@ -73,9 +69,12 @@ func (e RefusedError) Error() string { return e.Text() }
 // the error explains what the operator can do. The error wraps a [NotSafeError] if the action's preconditions
 // are unmet, and is a [LossError] or a [RefusedError] if a restart could lose messages.
 func (t Turn) Await(ctx context.Context) error {
-	err := wait.WhileProgressing(ctx, turnStallTimeout, time.Second, "its turn", t.check)
+	err := awaitNoLoss(ctx, t.Warn, t.check)
 	if loss, ok := errors.AsType[LossError](err); ok && ctx.Err() == nil {
 		return loss
+	}
+	if refused, ok := errors.AsType[policyError](err); ok {
+		return refused
 	}
 	if refused, ok := errors.AsType[RefusedError](err); ok {
 		return refused
@@ -105,6 +104,9 @@ func (t Turn) check(ctx context.Context) error {
 
 // checkState returns an error if the node cannot be stopped in the observed state.
 func (t Turn) checkState(ctx context.Context, state plan.State) error {
+	if err := t.Policy.Check(state, t.Node); err != nil {
+		return wait.Abort(policyError{err})
+	}
 	if refusal, refused := plan.NewEvaluator(state, t.Desired).RestartRefusal(t.Node); refused {
 		return wait.Abort(RefusedError{refusal})
 	}
@@ -113,11 +115,10 @@ func (t Turn) checkState(ctx context.Context, state plan.State) error {
 		// The text of the unmet conditions identifies the stage of the wait, so a new text counts as progress.
 		return wait.AtStage(unmet.Error(), unmet)
 	}
-	if err := t.checkLengthLimits(ctx, state); err != nil {
-		return err
-	}
-	if err := t.checkDeadLetters(ctx, state); err != nil {
-		return err
+	if plan.RestartMayDiscard(state, t.Node) {
+		if err := t.restart(state).Check(ctx); err != nil {
+			return err
+		}
 	}
 	if t.Ready == nil {
 		return nil
@@ -125,24 +126,22 @@ func (t Turn) checkState(ctx context.Context, state plan.State) error {
 	return t.Ready(ctx, state)
 }
 
-// checkLengthLimits returns an [OverLimitError] if a restart of the node would drop messages. It queries the
-// node itself, because the observed state contains no message counts, and the counts of the management API
-// are several seconds old.
-func (t Turn) checkLengthLimits(ctx context.Context, state plan.State) error {
-	node, _ := state.Node(t.Node)
-	mayBeRunning := node.Running() || node.State == plan.StateUnknown
-	hasClassicQueue := slices.ContainsFunc(state.Queues, func(q plan.Queue) bool {
-		return q.Type == plan.Classic && q.Durable && q.HasReplicaOn(t.Node)
-	})
-	if !mayBeRunning || state.QueuesKnown && !hasClassicQueue {
+// Forecast returns an error if the turn would not come in a state that has been observed in advance, because
+// the policy refuses the stop, or because it would discard messages. It changes nothing, and needs no lock.
+func (t Turn) Forecast(ctx context.Context, state plan.State) error {
+	if err := t.Policy.Check(state, t.Node); err != nil {
+		return err
+	}
+	if !plan.RestartMayDiscard(state, t.Node) {
 		return nil
 	}
-	err := CheckLengthLimits(ctx, Restart{
+	return t.restart(state).Forecast(ctx)
+}
+
+func (t Turn) restart(state plan.State) Restart {
+	node, _ := state.Node(t.Node)
+	return Restart{
 		Node: t.Node, Evaluate: t.Evaluate, Unresponsive: node.Unresponsive(),
 		AcceptLoss: t.Desired.AcceptLoss, Warn: t.Warn,
-	})
-	if queues, ok := errors.AsType[OverLimitError](err); ok {
-		return wait.AtStage(len(queues), err)
 	}
-	return err
 }

@@ -2,20 +2,16 @@ package observe
 
 import (
 	"context"
-	"encoding/base64"
-	"errors"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 
 	"warren/internal/plan"
-	"warren/internal/rabbitmq/erlang"
 )
 
-// turnWithClassicQueue returns the turn of a node in the given state that has a durable classic queue. The
-// node's answer to the query for queues over their limit is the given JSON, or an error if that is empty.
-func turnWithClassicQueue(nodeState plan.NodeState, answer string) Turn {
+// turnWithClassicQueue returns the turn of a node in the given state that has a durable classic queue. The node
+// gives the answer a when it is asked what its restart would discard, or does not respond if that is nil.
+func turnWithClassicQueue(nodeState plan.NodeState, a *answer) Turn {
 	const node = "rabbit@rabbit1"
 	state := plan.State{
 		Nodes: []plan.Node{{Name: node, State: nodeState}},
@@ -25,91 +21,34 @@ func turnWithClassicQueue(nodeState plan.NodeState, answer string) Turn {
 		}},
 	}
 	return Turn{
-		Node:    node,
-		Observe: func(context.Context) (plan.State, error) { return state, nil },
-		Evaluate: func(context.Context, string) (string, error) {
-			if answer == "" {
-				return "", errors.New("the node does not respond")
-			}
-			return "warren-answer:" + base64.StdEncoding.EncodeToString([]byte(`{"result":`+answer+`}`)), nil
-		},
+		Node:     node,
+		Observe:  func(context.Context) (plan.State, error) { return state, nil },
+		Evaluate: answering(func() *answer { return a }),
 	}
 }
 
-func TestAQueueOverItsLengthLimitDelaysATurn(t *testing.T) {
+func TestALossDelaysATurn(t *testing.T) {
+	losses := plan.Losses{{QueueID: work, Cause: plan.OverLimit, Messages: 3}}
 	// A node that is serving has an unknown state if a single probe has failed.
 	for _, nodeState := range []plan.NodeState{plan.Serving, plan.Maintenance, plan.StateUnknown} {
-		err := turnWithClassicQueue(nodeState, `[{"vhost": "/", "name": "full"}]`).check(t.Context())
+		err := turnWithClassicQueue(nodeState, &answer{Losses: losses}).check(t.Context())
 
-		overLimit, ok := errors.AsType[OverLimitError](err)
-		require.True(t, ok, "unexpected error for a node in the state %q: %v", nodeState, err)
-		assert.Equal(t, OverLimitError{{VHost: "/", Name: "full"}}, overLimit)
-		turn := turnWithClassicQueue(nodeState, `[]`)
-		turn.Evaluate = answerInTurn(`[]`, `{}`)
-		assert.NoError(t, turn.check(t.Context()))
+		assert.Equal(t, LossError(losses), err, nodeState)
+		assert.NoError(t, turnWithClassicQueue(nodeState, &answer{}).check(t.Context()))
 	}
 }
 
-// answerInTurn returns an evaluator that gives each of the JSON answers once. An empty answer is an error.
-func answerInTurn(answers ...string) erlang.Evaluator {
-	return func(ctx context.Context, script string) (string, error) {
-		answer := answers[0]
-		answers = answers[1:]
-		return turnWithClassicQueue(plan.Serving, answer).Evaluate(ctx, script)
-	}
-}
-
-func TestDelayedMessagesForAClassicQueueDelayATurn(t *testing.T) {
-	const (
-		work     = `[{"vhost": "/", "name": "work"}]`
-		awaited  = `{"targets": ` + work + `, "awaited": ` + work + `}`
-		mirrored = `{"targets": [{"name": "mirrored"}], "awaited": [{"name": "mirrored"}]}`
-	)
-	for name, test := range map[string]struct {
-		answer                 string
-		acceptLoss             bool
-		wantError, wantWarning string
-	}{
-		"no target":                   {answer: `{}`},
-		"a target that stays running": {answer: mirrored},
-		"no delayed messages":         {answer: `{"targets": ` + work + `}`, wantWarning: `"work"`},
-		"delayed messages":            {answer: awaited, wantError: `"work"`},
-		"an accepted loss":            {answer: awaited, acceptLoss: true, wantWarning: `"work"`},
-		"no answer":                   {wantError: "cannot check"},
-		"no answer, accepted":         {acceptLoss: true, wantWarning: "could not be checked"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			var warning string
-			turn := turnWithClassicQueue(plan.Serving, "")
-			turn.Evaluate = answerInTurn(`[]`, test.answer)
-			turn.Desired.AcceptLoss = test.acceptLoss
-			turn.Warn = func(line string) { warning = line }
-
-			err := turn.check(t.Context())
-
-			if test.wantError == "" {
-				assert.NoError(t, err)
-			} else {
-				assert.ErrorContains(t, err, test.wantError)
-				assert.ErrorContains(t, err, "--accept-loss")
-			}
-			assert.Equal(t, test.wantWarning == "", warning == "", warning)
-			assert.Contains(t, warning, test.wantWarning)
-		})
-	}
-}
-
-func TestLengthLimitsThatCannotBeCheckedDelayATurn(t *testing.T) {
-	err := turnWithClassicQueue(plan.Serving, "").check(t.Context())
+func TestALossThatCannotBeCheckedDelaysATurn(t *testing.T) {
+	err := turnWithClassicQueue(plan.Serving, nil).check(t.Context())
 
 	assert.ErrorContains(t, err, "the node does not respond")
 }
 
 func TestANodeThatIsDownOrFrozenCanBeRestarted(t *testing.T) {
-	assert.NoError(t, turnWithClassicQueue(plan.Down, "").check(t.Context()))
+	assert.NoError(t, turnWithClassicQueue(plan.Down, nil).check(t.Context()))
 
 	var warning string
-	frozen := turnWithClassicQueue(plan.StateUnknown, "")
+	frozen := turnWithClassicQueue(plan.StateUnknown, nil)
 	frozen.Warn = func(line string) { warning = line }
 	assert.NoError(t, frozen.check(t.Context()))
 	assert.Contains(t, warning, "rabbit1 could not be checked")

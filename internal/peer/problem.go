@@ -51,9 +51,9 @@ type Problem struct {
 	Obstacle string `json:"obstacle,omitempty"`
 	// Exhausted is true if the obstacle is that the attempts have used up the repair budget.
 	Exhausted bool `json:"exhausted,omitempty"`
-	// OverLimit is true if the obstacle is that a classic queue may drop the messages over its length limit,
-	// which an operator can accept.
-	OverLimit bool `json:"overLimit,omitempty"`
+	// WouldDiscard is true if the obstacle is that the repair may discard messages, which an operator can
+	// accept.
+	WouldDiscard bool `json:"overLimit,omitempty"`
 }
 
 // Impairment describes the clients that a running node cannot serve. The zero value means that there are

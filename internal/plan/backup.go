@@ -21,8 +21,9 @@ type BackupPlan struct {
 	StoppedNodes []NodeName
 }
 
-// Backup chooses a small set of nodes that together have a replica of every durable queue.
-func Backup(s State) BackupPlan {
+// Backup chooses a small set of nodes that together have a replica of every durable queue. It only
+// chooses a node in avoid if no other node will do.
+func Backup(s State, avoid ...NodeName) BackupPlan {
 	b := BackupPlan{Sources: map[QueueID]NodeName{}, StoppedNodes: s.stoppedMembers("")}
 	// candidates maps each durable queue that has a leader to the nodes from which it can be copied. Their
 	// replicas are online, and are not known to be non-voters.
@@ -40,7 +41,7 @@ func Backup(s State) BackupPlan {
 	// Add nodes until every queue is covered, which means that a chosen node has a replica of it. Choose one
 	// node even if there are no queues, because the backup also needs the metadata.
 	for uncovered := maps.Clone(candidates); len(uncovered) > 0 || len(b.Nodes) == 0; {
-		next := s.bestSource(uncovered)
+		next := s.bestSource(uncovered, avoid)
 		if next == "" || slices.Contains(b.Nodes, next) {
 			break
 		}
@@ -61,7 +62,7 @@ func Backup(s State) BackupPlan {
 		switch {
 		case hasLeader && !covered:
 			b.Down = append(b.Down, q.QueueID)
-		// Voters that are offline now make no difference, because [StopForBackup] waits for them.
+		// Voters that are offline now make no difference, because [BackupPlan.Stop] waits for them.
 		case covered && q.needsEveryVoter():
 			b.Interrupted = append(b.Interrupted, q.QueueID)
 		}
@@ -84,52 +85,38 @@ func (b BackupPlan) NewlyInterrupted(s State, node NodeName) (queues []QueueID) 
 
 // bestSource returns the serving node to copy next. uncovered maps each queue that is not covered yet to
 // the nodes with a replica of it. A node with the only replica of a queue has to be copied in any case, so
-// it is preferred. Otherwise the result is the first node that covers the most queues.
-func (s *State) bestSource(uncovered map[QueueID][]NodeName) (best NodeName) {
-	weights := map[NodeName]int{}
+// it is preferred. Otherwise the result is the first node that covers the most queues. A node in avoid comes
+// after every other node that is of any use.
+func (s *State) bestSource(uncovered map[QueueID][]NodeName, avoid []NodeName) (best NodeName) {
+	covered, isNeeded := map[NodeName]int{}, map[NodeName]bool{}
 	for _, replicaNodes := range uncovered {
 		for _, node := range replicaNodes {
-			weights[node]++
-			if len(replicaNodes) == 1 {
-				weights[node] += len(uncovered) // This outweighs any number of other queues.
-			}
+			covered[node]++
+			isNeeded[node] = isNeeded[node] || len(replicaNodes) == 1
+		}
+	}
+	weight := func(node NodeName) int {
+		step := len(uncovered) + 1 // This outweighs any number of queues.
+		switch {
+		case isNeeded[node]:
+			return 2*step + covered[node]
+		case slices.Contains(avoid, node) || covered[node] == 0 && len(uncovered) > 0:
+			return covered[node]
+		default:
+			return step + covered[node]
 		}
 	}
 	for _, n := range s.Nodes {
-		if n.State == Serving && (best == "" || weights[n.Name] > weights[best]) {
+		if n.State == Serving && (best == "" || weight(n.Name) > weight(best)) {
 			best = n.Name
 		}
 	}
 	return best
 }
 
-// StopForBackup returns the action that stops a node for a backup. It includes the preconditions of a
-// rolling restart. If other members are down, the backup does not wait for them, so a bare majority is
-// enough. The caller must list those members in [Desired.Unreachable].
-func StopForBackup(node NodeName, othersAreDown bool) Action {
-	a := StopForMaintenance(node)
-	for i, c := range a.Preconditions {
-		if c.Predicate == DownOrKeepsMajority && othersAreDown {
-			a.Preconditions[i].Predicate = KeepsBareMajority
-		}
-	}
+// Stop returns the action that stops one of the plan's nodes, which must be serving.
+func (b BackupPlan) Stop(node NodeName) Action {
+	a := BackupStop.Action(node, b.StoppedNodes...)
 	a.Preconditions = append(a.Preconditions, requires(IsServing, node), requires(NotStopping, node))
 	return a
-}
-
-// CannotSpare returns the queues that would have no majority if node stopped while the nodes in down are
-// down, and whether the same is true of the metadata store. Waiting for the other replicas cannot change
-// that. It omits the queues that have no replica on a node that is down.
-func CannotSpare(s State, node NodeName, down []NodeName) (queues []QueueID, metadata bool) {
-	remains := func(r Replica) bool { return r.Node != node && !slices.Contains(down, r.Node) }
-	losesMajority := func(g Group) bool {
-		return g.HasReplicaOn(node) && slices.ContainsFunc(down, g.HasReplicaOn) &&
-			!g.countVotersFunc(remains).hasMajority()
-	}
-	for _, q := range s.Queues {
-		if q.Replicated() && losesMajority(q.Group) {
-			queues = append(queues, q.QueueID)
-		}
-	}
-	return queues, losesMajority(NewEvaluator(s, Desired{}).metadata())
 }

@@ -62,10 +62,10 @@ func TestABackupCopiesFewNodes(t *testing.T) {
 
 func TestBackupDoesNotStopNodeThatAQueueNeeds(t *testing.T) {
 	state := serving(3, quorum("a", 1, 2, 3))
-	assert.Empty(t, plan.StopForBackup(rabbit(1), false).Unmet(*state, plan.Desired{}))
+	assert.Empty(t, plan.Backup(*state).Stop(rabbit(1)).Unmet(*state, plan.Desired{}))
 	// With one replica behind, stopping node 1 would leave the queue without a caught-up majority.
 	state.Queues[0].Replicas[2].CaughtUp = plan.Known(false)
-	assert.NotEmpty(t, plan.StopForBackup(rabbit(1), false).Unmet(*state, plan.Desired{}))
+	assert.NotEmpty(t, plan.Backup(*state).Stop(rabbit(1)).Unmet(*state, plan.Desired{}))
 }
 
 func TestBackupNoticesAQueueThatHasLostAVoterSinceItWasPlanned(t *testing.T) {
@@ -85,7 +85,7 @@ func TestBackupStopsASecondNodeIfEveryQueueCanSpareIt(t *testing.T) {
 	state := withNodeState(serving(5, quorum("a", 1, 2, 3, 4, 5), quorum("b", 1, 2, 3)), plan.Down, 5)
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3, 4, 5)
 	desired.Unreachable = []plan.NodeName{rabbit(5)}
-	stop := plan.StopForBackup(rabbit(1), true)
+	stop := plan.Backup(*state).Stop(rabbit(1))
 	assert.Empty(t, stop.Unmet(*state, desired))
 
 	state.Queues[0].Replicas[2].CaughtUp = plan.Known(false)

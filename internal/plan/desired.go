@@ -59,8 +59,7 @@ type Desired struct {
 	// DeadlinePassed is true if a stopping node cannot wait any longer, because the Docker engine would kill
 	// it.
 	DeadlinePassed bool `json:"outOfTime,omitempty"`
-	// AcceptLoss is true if the operator accepts that a restart makes classic queues drop the messages over
-	// their length limit, or miss messages from delay queues.
+	// AcceptLoss is true if the operator accepts that a restart discards messages; see [Loss].
 	AcceptLoss bool `json:"acceptLoss,omitempty"`
 	// Stack is the name of the stack for suggested commands. It may start with an organization and a slash.
 	Stack string `json:"stack,omitempty"`

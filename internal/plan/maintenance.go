@@ -1,7 +1,5 @@
 package plan
 
-import "slices"
-
 // Impact describes the consequences of stopping a node and leaving it stopped.
 type Impact struct {
 	// Down lists the other members that are stopped, as opposed to starting, so that waiting will not bring
@@ -11,19 +9,23 @@ type Impact struct {
 	// the node.
 	LoseMajority []QueueID
 	// Unavailable lists the durable classic queues that exist only on the node, and Deleted lists the
-	// transient ones. Exclusive queues are omitted, because their clients declare them again.
+	// transient ones. Temporary queues are omitted, because their clients declare them again.
 	Unavailable, Deleted []QueueID
 }
 
 // ImpactOfStop returns the consequences of stopping a node. The queues in the state must be known.
+// Stopping a node on which RabbitMQ is not running has none.
 func ImpactOfStop(s State, node NodeName) Impact {
+	if n, _ := s.Node(node); !n.Running() && n.State != StateUnknown {
+		return Impact{}
+	}
 	impact := Impact{Down: s.stoppedMembers(node)}
 	// No node leaves the cluster, so a mirror on any other node counts as another copy.
 	everyNodeRemains := func(NodeName) bool { return true }
 	for i := range s.Queues {
 		q := &s.Queues[i]
 		switch {
-		case q.Exclusive:
+		case q.temporary():
 		case q.Replicated():
 			if r, found := q.ReplicaOn(node); found && !r.Voter.Is(false) && q.needsEveryVoter() {
 				impact.LoseMajority = append(impact.LoseMajority, q.QueueID)
@@ -47,16 +49,6 @@ func (s *State) stoppedMembers(except NodeName) []NodeName {
 		}
 	}
 	return stopped
-}
-
-// StopForMaintenance returns the action that stops a node for maintenance. It has the same safety
-// preconditions as a rolling restart, except for the check that a new release series can use the node's
-// data.
-func StopForMaintenance(node NodeName) Action {
-	a := (&planner{rules: allRules}).changeNodes(node)
-	a.Preconditions = slices.DeleteFunc(a.Preconditions,
-		func(c Condition) bool { return c.Predicate == SeriesCompatible })
-	return a
 }
 
 // PendingStops returns a condition for each other node whose stop must end before the given node may stop. A

@@ -196,7 +196,7 @@ func TestOnlyAProvablyEmptyReplicaNeedsNoProtection(t *testing.T) {
 			state.Queues[0].Leader = ""
 			state.Queues[0].Replicas[0] = test.survivor
 
-			unmet := plan.StopForMaintenance(rabbit(2)).Unmet(*state, desiredStack(plan.ScopeDeployment, 1, 2, 3))
+			unmet := plan.MaintenanceStop.Action(rabbit(2)).Unmet(*state, desiredStack(plan.ScopeDeployment, 1, 2, 3))
 
 			assert.Equal(t, test.canStop, len(unmet) == 0, "%v", unmet)
 		})
@@ -226,7 +226,7 @@ func TestEmptyVotersCannotOverruleData(t *testing.T) {
 		assert.Regexp(t, "rabbit1 rabbitmqctl eval .*force_shrink", decision.Refusals[0].Text())
 	}
 
-	stop := plan.StopForMaintenance(rabbit(3))
+	stop := plan.MaintenanceStop.Action(rabbit(3))
 	assert.NotEmpty(t, stop.Unmet(*emptied(2, 3), deployment))
 	assert.True(t, plan.NewEvaluator(*crashed(false, 2, 3), deployment).NeedsRepairBeforeStop(stop, rabbit(3)))
 	assert.False(t, plan.NewEvaluator(*crashed(false, 3), deployment).NeedsRepairBeforeStop(stop, rabbit(3)))

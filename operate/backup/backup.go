@@ -41,7 +41,7 @@ type Options struct {
 	Key KeyOptions
 	// Partial allows a backup that is missing durable queues.
 	Partial bool
-	// AcceptLoss accepts that classic queues lose messages when a node restarts; see observe.LossError.
+	// AcceptLoss accepts that stopping a node discards messages; see observe.LossError.
 	AcceptLoss bool
 	// Stack returns the stack's files and Pulumi state by relative path, and a description of anything that
 	// they omit.
@@ -211,11 +211,9 @@ func writeArchiveOf(
 	if err := group.Wait(); err != nil {
 		return Manifest{}, fmt.Errorf("nothing was saved: %w", err)
 	}
-	p := plan.Backup(snap.state)
-	for _, node := range p.Nodes {
-		if err := checkCanSpare(snap.state, node); err != nil {
-			return Manifest{}, err
-		}
+	p, err := planBackup(ctx, c, snap.state, o)
+	if err != nil {
+		return Manifest{}, fmt.Errorf("nothing was saved: %w", err)
 	}
 	if err := d.testImage(ctx, c, o.Progress); err != nil {
 		return Manifest{}, fmt.Errorf("nothing was saved: %w", err)
@@ -395,9 +393,6 @@ func (d *draft) awaitTurn(
 		if err != nil {
 			return state, err
 		}
-		if err := checkCanSpare(state, self); err != nil {
-			return state, wait.Abort(err)
-		}
 		// An agent may be rebuilding the missing replicas, so it is worth waiting for them.
 		if shrunk := p.NewlyInterrupted(state, self); len(shrunk) > 0 {
 			return state, wait.AtStage(len(shrunk), fmt.Errorf("stopping it would interrupt %s, because a replica "+
@@ -434,14 +429,8 @@ func (d *draft) awaitTurn(
 		}
 		return nil
 	}
-	desired := c.Desired()
-	desired.AcceptLoss = o.AcceptLoss
-	desired.Unreachable = p.StoppedNodes
-	turn := observe.Turn{
-		Node: self, Evaluate: c.DockerOn(node.Host).Evaluator(node.Container), Guard: guard,
-		Action: plan.StopForBackup(self, len(p.StoppedNodes) > 0), Desired: desired, Observe: observeCluster,
-		Ready: checkHasMessages, Warn: o.Progress,
-	}
+	turn := newTurn(c, node, p, o)
+	turn.Guard, turn.Observe, turn.Ready = guard, observeCluster, checkHasMessages
 	if err := turn.Await(ctx); err != nil {
 		return err
 	}

@@ -9,8 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"warren/internal/observe"
+	"warren/internal/parallel"
 	"warren/internal/plan"
-	"warren/internal/rabbitmq"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -28,27 +29,10 @@ type snapshot struct {
 	// node is the Erlang name of the node that was queried.
 	node  string
 	state plan.State
-	// rawDefinitions contains the definitions as RabbitMQ exported them, and routing is parsed from them.
+	// rawDefinitions contains the definitions as RabbitMQ exported them, and definitions is parsed from them.
 	rawDefinitions json.RawMessage
-	routing        routing
-	// queues contains the arguments and the effective policy of each queue.
-	queues []rabbitmq.Queue
-}
-
-// routing is the part of the definitions that decides where a message goes.
-type routing struct {
-	Exchanges []struct {
-		VHost, Name, Type string
-		Arguments         map[string]any
-	}
-	Bindings []struct {
-		VHost, Source, Destination string
-		DestinationType            string `json:"destination_type"`
-		RoutingKey                 string `json:"routing_key"`
-	}
-	Policies []struct {
-		VHost      string
-		Definition map[string]any
+	definitions    struct {
+		Exchanges []struct{ VHost, Name, Type string }
 	}
 }
 
@@ -58,12 +42,8 @@ func takeSnapshot(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	if err != nil {
 		return snapshot{}, err
 	}
-	if err := json.Unmarshal(s.rawDefinitions, &s.routing); err != nil {
+	if err := json.Unmarshal(s.rawDefinitions, &s.definitions); err != nil {
 		return snapshot{}, fmt.Errorf("reading the definitions: %w", err)
-	}
-	s.queues, err = c.RabbitMQ().Queues(ctx, s.node)
-	if err != nil {
-		return snapshot{}, err
 	}
 	s.state, err = c.ObserveFromNode(ctx, node)
 	if err != nil {
@@ -72,8 +52,47 @@ func takeSnapshot(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	return s, nil
 }
 
+// planBackup chooses the nodes to copy. If it can, it avoids those whose restart would discard messages. It
+// returns an error if one of the chosen nodes is not going to get its turn.
+func planBackup(ctx context.Context, c *cluster.Cluster, state plan.State, o Options) (plan.BackupPlan, error) {
+	var avoid []plan.NodeName
+	for _, node := range c.Nodes() {
+		// A node with a durable classic queue has to be copied in any case.
+		name := plan.NodeName(node.NodeName)
+		if impact := plan.ImpactOfStop(state, name); len(impact.Deleted) == 0 || len(impact.Unavailable) > 0 {
+			continue
+		}
+		if losses, err := c.RestartOf(node, observe.Restart{}).Losses(ctx); err != nil || len(losses) > 0 {
+			avoid = append(avoid, name)
+		}
+	}
+	p := plan.Backup(state, avoid...)
+	return p, parallel.All(p.Nodes, func(name plan.NodeName) error {
+		node, err := c.Node(string(name))
+		if err != nil {
+			return err
+		}
+		if err := newTurn(c, node, p, o).Forecast(ctx, state); err != nil {
+			return fmt.Errorf("a backup must stop %s, but %w", node.Name, err)
+		}
+		return nil
+	})
+}
+
+// newTurn returns the turn of one of the plan's nodes, without the fields that only waiting needs.
+func newTurn(c *cluster.Cluster, node topology.NodeOutput, p plan.BackupPlan, o Options) observe.Turn {
+	self := plan.NodeName(node.NodeName)
+	desired := c.Desired()
+	desired.AcceptLoss = o.AcceptLoss
+	desired.Unreachable = p.StoppedNodes
+	return observe.Turn{
+		Node: self, Evaluate: c.DockerOn(node.Host).Evaluator(node.Container),
+		Policy: plan.BackupStop, Action: p.Stop(self), Desired: desired, Warn: o.Progress,
+	}
+}
+
 // applyPlan records which nodes to copy and what the backup omits. It asks the operator for confirmation if
-// restarting those nodes makes a durable queue unavailable, or can drop dead-lettered messages.
+// restarting those nodes makes a durable queue unavailable.
 func (d *draft) applyPlan(s snapshot, p plan.BackupPlan, o Options) error {
 	if len(p.Nodes) == 0 {
 		return errors.New("no node is serving: run `warren doctor`")
@@ -94,8 +113,11 @@ func (d *draft) applyPlan(s snapshot, p plan.BackupPlan, o Options) error {
 	d.Missing = p.Down
 	enabledPlugins := d.files[strings.TrimSuffix(rabbitmqDir, "/")+topology.EnabledPluginsPath]
 	d.Omissions = append(d.Omissions, s.omissions(p, mqttPlugin.Match(enabledPlugins))...)
+	if o.AcceptLoss {
+		d.Omissions = append(d.Omissions, "Any transient messages in classic queues, whose loss was accepted.")
+	}
 	o.Progress.Printf("The backup will restart %s.", strings.Join(d.Nodes, ", then "))
-	effects, mustConfirm := s.restartEffects(p)
+	effects, mustConfirm := plan.BackupStop.Effects(s.state, p.Nodes...)
 	if mustConfirm {
 		return o.Confirm(strings.Join(effects, "\n"))
 	}
@@ -103,25 +125,6 @@ func (d *draft) applyPlan(s snapshot, p plan.BackupPlan, o Options) error {
 		o.Progress.Printf("%s", effect)
 	}
 	return nil
-}
-
-// checkCanSpare returns an error if the cluster cannot spare a node for as long as other nodes are down.
-func checkCanSpare(state plan.State, node plan.NodeName) error {
-	down := plan.ImpactOfStop(state, node).Down
-	queues, metadata := plan.CannotSpare(state, node, down)
-	var affected []string
-	if metadata {
-		affected = append(affected, "the metadata store")
-	}
-	if len(queues) > 0 {
-		affected = append(affected, formatQueues(queues, maxListedQueues))
-	}
-	if len(affected) == 0 {
-		return nil
-	}
-	return fmt.Errorf("a backup must stop %s, but %s is down, so the cluster cannot spare another node. There "+
-		"would be no majority for %s. Take the backup when %[2]s is back", node.Host(), down[0].Host(),
-		strings.Join(affected, " or for "))
 }
 
 var mqttPlugin = regexp.MustCompile(`rabbitmq_(web_)?mqtt`)
@@ -134,18 +137,13 @@ func (s snapshot) omissions(p plan.BackupPlan, hasMQTT bool) []string {
 			"The messages of queues that were not running: "+formatQueues(p.Down, maxListedQueues)+".")
 	}
 	var transient []plan.QueueID
-	hasClassic := false
 	for _, q := range s.state.Queues {
 		if !q.Durable && !q.Exclusive {
 			transient = append(transient, q.QueueID)
 		}
-		hasClassic = hasClassic || q.Type == plan.Classic && q.Durable
 	}
 	if len(transient) > 0 {
 		omissions = append(omissions, "Queues that are not durable: "+formatQueues(transient, maxListedQueues)+".")
-	}
-	if hasClassic {
-		omissions = append(omissions, "Transient messages in classic queues, which do not survive a restart.")
 	}
 
 	// Some plugins keep messages outside of queues, on the node that received them.
@@ -163,7 +161,7 @@ func (s snapshot) omissions(p plan.BackupPlan, hasMQTT bool) []string {
 		omissions = append(omissions, "The retained MQTT messages "+location+".")
 	}
 	var delayed []plan.QueueID
-	for _, exchange := range s.routing.Exchanges {
+	for _, exchange := range s.definitions.Exchanges {
 		if exchange.Type == "x-delayed-message" {
 			// QueueID holds the name of an exchange here, so that formatQueues can list it.
 			delayed = append(delayed, plan.QueueID{VHost: exchange.VHost, Name: exchange.Name})
@@ -175,115 +173,4 @@ func (s snapshot) omissions(p plan.BackupPlan, hasMQTT bool) []string {
 				maxListedQueues)+".")
 	}
 	return omissions
-}
-
-// restartEffects describes how stopping the plan's nodes affects the running cluster. mustConfirm reports
-// whether the operator has to agree, because a durable queue becomes unavailable or dead-lettered messages
-// can be dropped.
-func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, mustConfirm bool) {
-	var durable, transient, autoDelete, deadLetterTargets []plan.QueueID
-	isAtMostOnceTarget := s.atMostOnceTargets()
-	for _, q := range s.state.Queues {
-		restarts := slices.ContainsFunc(p.Nodes, q.HasReplicaOn)
-		if q.Type != plan.Classic || q.Exclusive || !restarts {
-			continue
-		}
-		if q.Durable {
-			durable = append(durable, q.QueueID)
-		} else {
-			transient = append(transient, q.QueueID)
-		}
-		if q.Durable && q.AutoDelete {
-			autoDelete = append(autoDelete, q.QueueID)
-		}
-		if isAtMostOnceTarget[q.QueueID] {
-			deadLetterTargets = append(deadLetterTargets, q.QueueID)
-		}
-	}
-	add := func(text string, queues []plan.QueueID) {
-		if len(queues) > 0 {
-			effects = append(effects, text+": "+formatQueues(queues, maxListedQueues)+".")
-		}
-	}
-	add("These queues are unavailable while their node is copied", p.Interrupted)
-	add("As in every restart, these classic queues lose their transient messages, and any messages over a "+
-		"length limit", durable)
-	add("These queues are not durable, and are deleted with their messages", transient)
-	add("These queues are auto-delete, and are deleted with their messages if the restart closes their last "+
-		"consumer", autoDelete)
-	add("While their node is stopped, RabbitMQ drops messages that are dead-lettered to these classic queues, "+
-		"such as retries that become due", deadLetterTargets)
-	return effects, len(p.Interrupted) > 0 || len(deadLetterTargets) > 0
-}
-
-// atMostOnceTargets returns the queues that can receive dead-lettered messages with at-most-once delivery.
-// RabbitMQ does not retry such a message if the queue is unavailable. Where the route depends on the
-// message, the result includes every candidate queue.
-func (s snapshot) atMostOnceTargets() map[plan.QueueID]bool {
-	targets := map[plan.QueueID]bool{}
-	visited := map[route]bool{}
-	for _, q := range s.queues {
-		exchange, deadLetters := q.Setting("dead-letter-exchange").(string)
-		atLeastOnce := q.Type == topology.QuorumQueue && q.Setting("dead-letter-strategy") == "at-least-once" &&
-			q.Setting("overflow") == "reject-publish"
-		if !deadLetters || atLeastOnce {
-			continue
-		}
-		key, hasKey := q.Setting("dead-letter-routing-key").(string)
-		s.collectReachableQueues(route{vhost: q.VHost, exchange: exchange, key: key, anyKey: !hasKey}, visited,
-			targets)
-	}
-	return targets
-}
-
-// route is an exchange with the routing key of the messages that are sent to it.
-type route struct {
-	vhost, exchange, key string
-	// anyKey is true if each message keeps its own routing key. The key field is then ignored.
-	anyKey bool
-}
-
-// collectReachableQueues adds every queue that the route can reach to queues.
-func (s snapshot) collectReachableQueues(r route, visited map[route]bool, queues map[plan.QueueID]bool) {
-	if visited[r] {
-		return
-	}
-	visited[r] = true
-	if r.exchange == "" {
-		for _, q := range s.queues {
-			if q.VHost == r.vhost && (r.anyKey || q.Name == r.key) {
-				queues[plan.QueueID(q.FullName())] = true
-			}
-		}
-		return
-	}
-	forward := func(exchange any) {
-		if name, ok := exchange.(string); ok {
-			s.collectReachableQueues(route{vhost: r.vhost, exchange: name, key: r.key, anyKey: r.anyKey}, visited,
-				queues)
-		}
-	}
-	isDirectExchange := r.exchange == "amq.direct"
-	for _, exchange := range s.routing.Exchanges {
-		if exchange.VHost == r.vhost && exchange.Name == r.exchange {
-			isDirectExchange = exchange.Type == "direct"
-			forward(exchange.Arguments["alternate-exchange"])
-		}
-	}
-	for _, policy := range s.routing.Policies {
-		if policy.VHost == r.vhost {
-			forward(policy.Definition["alternate-exchange"])
-		}
-	}
-	for _, b := range s.routing.Bindings {
-		keyMatches := !isDirectExchange || r.anyKey || b.RoutingKey == r.key
-		if b.VHost != r.vhost || b.Source != r.exchange || !keyMatches {
-			continue
-		}
-		if b.DestinationType == "exchange" {
-			forward(b.Destination)
-		} else {
-			queues[plan.QueueID{VHost: b.VHost, Name: b.Destination}] = true
-		}
-	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"warren/internal/engine"
+	"warren/internal/observe"
 	"warren/internal/parallel"
 	"warren/internal/plan"
 	"warren/operate/cluster"
@@ -219,6 +220,12 @@ func (r *survivors) save(ctx context.Context, to io.Writer, name string, o *Opti
 	}
 	if err := d.testImage(ctx, c, o.Progress); err != nil {
 		return "", fmt.Errorf("nothing was changed: %w", err)
+	}
+	// A survivor without a majority may be unable to answer, which only causes a warning.
+	restart := observe.Restart{AllNodes: true, Unresponsive: true, AcceptLoss: o.AcceptLoss, Warn: o.Progress}
+	err = parallel.All(r.running, func(n topology.NodeOutput) error { return c.RestartOf(n, restart).Check(ctx) })
+	if err != nil {
+		return "", fmt.Errorf("nothing was changed: the surviving nodes must be stopped, but %w", err)
 	}
 	o.Progress.Printf("Stopping the surviving nodes. Without a majority, this takes up to 3 minutes.")
 	err = parallel.Each(r.running, func(n topology.NodeOutput) error {

@@ -81,10 +81,10 @@ func isObstructed(p peer.Problem) bool {
 
 // restartWithoutQueuesCommands returns the steps that bring back a node whose Raft system has stopped.
 func (e *Examination) restartWithoutQueuesCommands(n NodeStatus) []string {
-	if p, _ := n.agentProblem(peer.RaftSystemStopped, plan.QueueID{}); p.OverLimit {
+	if p, _ := n.agentProblem(peer.RaftSystemStopped, plan.QueueID{}); p.WouldDiscard {
 		return []string{
-			"# The agent restarts the node by itself once consumers have brought its classic queues within their",
-			"# length limits. If you cannot wait for that, this command DELETES the messages over the limits:",
+			"# The agent restarts the node by itself once that would discard no messages. If you cannot wait for",
+			"# their consumers, this command DELETES the messages that the agent reports:",
 			e.upCommand() + " --" + observe.AcceptLossFlag,
 		}
 	}

@@ -53,7 +53,7 @@ type StopResult struct {
 type StopOptions struct {
 	// Silence is how long the node's alerts are silenced. If it is 0, they are not silenced.
 	Silence time.Duration
-	// AcceptLoss accepts that classic queues lose messages; see [observe.LossError].
+	// AcceptLoss accepts that the stop discards messages; see [observe.LossError].
 	AcceptLoss bool
 	// Confirm is called before a stop that makes queues unavailable. An error cancels the stop.
 	Confirm func(question string) error
@@ -109,96 +109,43 @@ func (m Maintenance) awaitSafeToStop(
 	ctx context.Context, node topology.NodeOutput, guard *disruption.Guard, o StopOptions,
 ) (plan.Impact, error) {
 	self := plan.NodeName(node.NodeName)
-	var impact plan.Impact
-	observeImpact := func(ctx context.Context) (plan.State, error) {
-		state, err := m.observeCluster(ctx, node)
-		if err != nil {
-			return state, err
-		}
-		impact = plan.ImpactOfStop(state, self)
-		if n, _ := state.Node(self); !n.Running() && n.State != plan.StateUnknown {
-			impact = plan.Impact{} // RabbitMQ is not running on the node, so the cluster loses nothing.
-		}
-		if err := checkImpact(impact, node.Name); err != nil {
-			return state, wait.Abort(err)
-		}
-		return state, nil
-	}
+	var state plan.State
 	desired := m.Cluster.Desired()
 	desired.AcceptLoss = o.AcceptLoss
 	turn := observe.Turn{
 		Node: self, Evaluate: m.Cluster.DockerOn(node.Host).Evaluator(node.Container), Guard: guard,
-		Action: plan.StopForMaintenance(self), Desired: desired, Observe: observeImpact,
+		Policy: plan.MaintenanceStop, Action: plan.MaintenanceStop.Action(self), Desired: desired,
 		Warn: m.Progress,
+		Observe: func(ctx context.Context) (_ plan.State, err error) {
+			state, err = m.observeCluster(ctx, node)
+			return state, err
+		},
 	}
 	m.Progress.Printf("Waiting until the cluster can spare %s.", node.Name)
-	err := turn.Await(ctx)
-	if unsafeErr, ok := errors.AsType[unsafeStopError](err); ok {
-		return impact, unsafeErr
+	if err := turn.Await(ctx); err != nil {
+		return plan.Impact{}, err
 	}
-	if err != nil {
-		return impact, err
+	if effects, mustAsk := turn.Policy.Effects(state, self); mustAsk {
+		guard.Close()
+		if err := m.Cluster.DisruptionLock().Prompt(o.Confirm)(strings.Join(effects, "\n")); err != nil {
+			return plan.Impact{}, err
+		}
+		if err := m.lock(ctx, node.Name); err != nil {
+			return plan.Impact{}, err
+		}
+		// The cluster may have changed while the operator was answering.
+		if err := turn.Await(ctx); err != nil {
+			return plan.Impact{}, err
+		}
 	}
-	question := describeImpact(impact, node.Name)
-	if question == "" {
-		return impact, nil
-	}
-	guard.Close()
-	if err := m.Cluster.DisruptionLock().Prompt(o.Confirm)(question); err != nil {
-		return impact, err
-	}
-	if err := m.lock(ctx, node.Name); err != nil {
-		return impact, err
-	}
-	return impact, turn.Await(ctx) // The cluster may have changed while the operator was answering.
-}
-
-// unsafeStopError is the error for a stop that waiting cannot make safe.
-type unsafeStopError struct{ error }
-
-// checkImpact returns an error if a stop would cost a queue its majority, or leave two nodes down.
-func checkImpact(impact plan.Impact, node string) error {
-	if len(impact.Down) > 0 {
-		down := impact.Down[0].Host()
-		return unsafeStopError{fmt.Errorf("%s is down, and queues could lose their majority if a second node "+
-			"stops. Run `warren start %[1]s` first. To stop the whole cluster, run `warren stop --all`", down)}
-	}
-	if len(impact.LoseMajority) > 0 {
-		return unsafeStopError{fmt.Errorf("these queues have fewer than three replicas, and would lose their "+
-			"majority without %s. Add replicas with `rabbitmq-queues add_member` or `rabbitmq-streams add_replica`:%s",
-			node, formatQueues(impact.LoseMajority))}
-	}
-	return nil
-}
-
-// describeImpact describes how a stop affects classic queues. It returns "" if no queue is affected.
-func describeImpact(impact plan.Impact, node string) string {
-	var parts []string
-	if len(impact.Unavailable) > 0 {
-		parts = append(parts, fmt.Sprintf("These classic queues are unavailable until %s is back. They lose their "+
-			"transient messages and any messages over a length limit. Messages that are routed or dead-lettered "+
-			"to them meanwhile are not stored:%s", node, formatQueues(impact.Unavailable)))
-	}
-	if len(impact.Deleted) > 0 {
-		parts = append(parts, "These classic queues are not durable, and are deleted:"+formatQueues(impact.Deleted))
-	}
-	return strings.Join(parts, "\n")
-}
-
-func formatQueues(queues []plan.QueueID) string {
-	var text strings.Builder
-	for _, queue := range queues {
-		text.WriteString("\n  " + queue.String())
-	}
-	return text.String()
+	return plan.ImpactOfStop(state, self), nil
 }
 
 // StopAll stops all nodes at the same time. Load balancers and monitoring keep running.
 func (m Maintenance) StopAll(ctx context.Context, o StopOptions) (StopResult, error) {
 	c := m.Cluster
-	err := o.Confirm(fmt.Sprintf("All queues of stack %s will be unavailable. Classic queues lose their "+
-		"transient messages\nand any messages over a length limit. Queues that are not durable are deleted. "+
-		"Messages that expire\nin the meantime can be dropped instead of dead-lettered.", c.Stack()))
+	err := o.Confirm(fmt.Sprintf("All queues of stack %s will be unavailable, and queues that are not durable "+
+		"are deleted.\nMessages that expire in the meantime can be dropped instead of dead-lettered.", c.Stack()))
 	if err != nil {
 		return StopResult{}, err
 	}
@@ -212,7 +159,10 @@ func (m Maintenance) StopAll(ctx context.Context, o StopOptions) (StopResult, er
 	if err := m.checkEmptyVoters(ctx); err != nil {
 		return StopResult{}, fmt.Errorf("no node was stopped: %w", err)
 	}
-	if err := m.checkLengthLimits(ctx, o.AcceptLoss); err != nil {
+	// A node that does not answer only causes a warning, because this is also the last resort for a cluster that
+	// hangs.
+	restart := observe.Restart{AllNodes: true, Unresponsive: true, AcceptLoss: o.AcceptLoss, Warn: m.Progress}
+	if err := c.AwaitNoLoss(ctx, restart); err != nil {
 		return StopResult{}, fmt.Errorf("no node was stopped: %w", err)
 	}
 	result := StopResult{SilencedUntil: m.silence(ctx, clusterSilenceComment, o.Silence, allAlerts())}
@@ -241,7 +191,7 @@ func (m Maintenance) StopAll(ctx context.Context, o StopOptions) (StopResult, er
 }
 
 // checkEmptyVoters returns an [observe.RefusedError] if the next start of a node would let a replica without
-// data vote in a queue that has no majority. Only a running node can tell. As in checkLengthLimits, a cluster
+// data vote in a queue that has no majority. Only a running node can tell. A cluster
 // that cannot be observed only causes a warning.
 func (m Maintenance) checkEmptyVoters(ctx context.Context) error {
 	c := m.Cluster
@@ -262,21 +212,6 @@ func (m Maintenance) checkEmptyVoters(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// checkLengthLimits returns an [observe.OverLimitError] if a restart of the running nodes would drop
-// messages. A node that cannot be checked only causes a warning, because stopping all nodes is also the last
-// resort for a cluster that hangs.
-func (m Maintenance) checkLengthLimits(ctx context.Context, acceptLoss bool) error {
-	return parallel.All(m.Cluster.Nodes(), func(node topology.NodeOutput) error {
-		if state, err := m.Cluster.State(ctx, node.Container); err == nil && state != container.StateRunning {
-			return nil
-		}
-		return observe.CheckLengthLimits(ctx, observe.Restart{
-			Node: plan.NodeName(node.NodeName), Evaluate: m.Cluster.DockerOn(node.Host).Evaluator(node.Container),
-			Unresponsive: true, AcceptLoss: acceptLoss, Warn: m.Progress,
-		})
-	})
 }
 
 // majorityServes reports whether more than half of the nodes accept clients.

@@ -48,7 +48,7 @@ type BackupOptions struct {
 	Keep int
 	// NoCheck omits the weekly check of the newest archive.
 	NoCheck bool
-	// AcceptLoss accepts that classic queues lose messages in every backup; see [observe.LossError].
+	// AcceptLoss accepts that every backup may discard messages; see [observe.LossError].
 	AcceptLoss bool
 }
 

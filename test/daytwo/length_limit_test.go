@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/observe"
 	"warren/internal/plan"
-	"warren/internal/rabbitmq/erlang"
 	"warren/operate/cluster"
 	"warren/test/livestack"
 	"warren/test/livetest"
@@ -48,9 +48,12 @@ func testTruncatedQueuesAreFound(t *testing.T, c *cluster.Cluster, locator strin
 		arguments      amqp.Table
 		policy         rabbithole.PolicyDefinition
 		unacknowledged int
+		transient      bool
 		wantTruncated  bool
 	}{
 		{name: "no-limit"},
+		{name: "transient", transient: true, unacknowledged: 3, wantTruncated: true},
+		{name: "transient-quorum", transient: true, arguments: amqp.Table{"x-queue-type": "quorum"}},
 		{name: "exactly-full", arguments: amqp.Table{"x-max-length": messages, "x-max-length-bytes": messages}},
 		{name: "unacknowledged", arguments: amqp.Table{"x-max-length": 6}, unacknowledged: 5, wantTruncated: true},
 		{name: "length-policy", policy: rabbithole.PolicyDefinition{"max-length": 9}, wantTruncated: true},
@@ -71,9 +74,12 @@ func testTruncatedQueuesAreFound(t *testing.T, c *cluster.Cluster, locator strin
 		}
 		_, err := channel.QueueDeclare(q.name, true, false, false, false, arguments)
 		require.NoError(t, err)
+		message := amqp.Publishing{Body: []byte("x")}
+		if !q.transient {
+			message.DeliveryMode = amqp.Persistent
+		}
 		for i := range messages {
-			confirm, err := channel.PublishWithDeferredConfirm("", q.name, true, false,
-				amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("x")})
+			confirm, err := channel.PublishWithDeferredConfirm("", q.name, true, false, message)
 			require.NoError(t, err)
 			require.True(t, confirm.Wait(), q.name)
 			if i < q.unacknowledged {
@@ -94,8 +100,14 @@ func testTruncatedQueuesAreFound(t *testing.T, c *cluster.Cluster, locator strin
 	}
 
 	node := c.Nodes()[0]
+	losses, err := c.RestartOf(node, observe.Restart{}).Losses(t.Context())
+	require.NoError(t, err)
 	var found []plan.QueueID
-	require.NoError(t, c.Call(t.Context(), node, erlang.Node("queues_over_limit", nil), &found))
+	predicted := map[string]int{}
+	for _, loss := range losses {
+		found = append(found, loss.QueueID)
+		predicted[loss.Name] += loss.Messages
+	}
 	assert.ElementsMatch(t, want, found)
 
 	require.NoError(t, c.DockerOn(node.Host).Stop(t.Context(), node.Container))
@@ -107,6 +119,7 @@ func testTruncatedQueuesAreFound(t *testing.T, c *cluster.Cluster, locator strin
 		require.NoError(t, err)
 		assert.Equal(t, q.wantTruncated, restarted.Messages < messages, "%s has %d messages after the restart",
 			q.name, restarted.Messages)
+		assert.Equal(t, messages-restarted.Messages, predicted[q.name], q.name)
 	}
 }
 

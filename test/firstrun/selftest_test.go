@@ -26,7 +26,7 @@ const (
 	// is lost.
 	neededForElections = "ra_server_proc:ping"
 	// This is not a function, but a key in the state of a quorum queue.
-	neededForMessages = "rabbit_fifo:checkout_message_bytes"
+	neededForMessages = "rabbit_fifo:num_ready_messages"
 )
 
 //cluster:long

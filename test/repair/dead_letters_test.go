@@ -4,6 +4,7 @@ package repair
 
 import (
 	"path/filepath"
+	"strconv"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -22,7 +23,7 @@ func TestRestartsOfClassicDeadLetterTargets(t *testing.T) {
 	channel := connect(t, endpointOf(c, c.Nodes()[2]))
 	require.NoError(t, channel.Confirm(false))
 	// addSource declares a queue with one message, and the classic queue to which it dead-letters.
-	addSource := func(name, queueType string, arguments amqp.Table) {
+	addSource := func(name, queueType, expiration string, arguments amqp.Table) {
 		target := name + "-target"
 		_, err := channel.QueueDeclare(target, true, false, false, false,
 			amqp.Table{"x-queue-type": topology.ClassicQueue, "x-queue-leader-locator": "client-local"})
@@ -35,15 +36,17 @@ func TestRestartsOfClassicDeadLetterTargets(t *testing.T) {
 		_, err = channel.QueueDeclare(name, true, false, false, false, arguments)
 		require.NoError(t, err)
 		confirmation, err := channel.PublishWithDeferredConfirm("", name, false, false,
-			amqp.Publishing{DeliveryMode: amqp.Persistent})
+			amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: expiration})
 		require.NoError(t, err)
 		require.True(t, confirmation.Wait())
 	}
 	const hour = 3_600_000
-	addSource("classic", topology.ClassicQueue, amqp.Table{"x-message-ttl": hour})
-	addSource("quorum", topology.QuorumQueue, amqp.Table{"x-message-ttl": hour})
-	addSource("rejections", topology.QuorumQueue, amqp.Table{})
-	addSource("safe", topology.QuorumQueue, amqp.Table{
+	addSource("classic", topology.ClassicQueue, "", amqp.Table{"x-message-ttl": hour})
+	addSource("quorum", topology.QuorumQueue, "", amqp.Table{"x-message-ttl": hour})
+	addSource("classic-own-ttl", topology.ClassicQueue, strconv.Itoa(hour), amqp.Table{})
+	addSource("quorum-own-ttl", topology.QuorumQueue, strconv.Itoa(hour), amqp.Table{})
+	addSource("rejections", topology.QuorumQueue, "", amqp.Table{})
+	addSource("safe", topology.QuorumQueue, "", amqp.Table{
 		"x-message-ttl": hour, "x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish",
 	})
 	dir := t.TempDir()
@@ -53,8 +56,11 @@ func TestRestartsOfClassicDeadLetterTargets(t *testing.T) {
 	output, err := s.Warren(backup...).CombinedOutput()
 	t.Logf("%s", output)
 	require.Error(t, err)
-	assert.Regexp(t, `messages for these queues: "classic-target"[^,]* and "quorum-target".*--accept-loss`,
-		string(output))
+	for _, source := range []string{"classic", "quorum", "classic-own-ttl", "quorum-own-ttl"} {
+		assert.Regexp(t, `1 message of "`+source+`"[^;]* classic queue "`+source+`-target".*--accept-loss`,
+			string(output))
+	}
+	assert.NotRegexp(t, `"rejections"|"safe"`, string(output))
 	require.Equal(t, started, startTimes(t, c), "no node may be restarted")
 
 	// The classic queues of a drained node still receive dead-lettered messages.
@@ -63,13 +69,13 @@ func TestRestartsOfClassicDeadLetterTargets(t *testing.T) {
 	require.NoError(t, err)
 	output, err = s.Warren("stop", node.Name, "--yes").CombinedOutput()
 	require.Error(t, err, "%s", output)
-	assert.Regexp(t, `messages for these queues: "classic-target"`, string(output))
+	assert.Regexp(t, `on the way to the classic queue "classic-target"`, string(output))
 	require.Equal(t, started, startTimes(t, c), "no node may be restarted")
 	_, err = c.Run(t.Context(), node.Container, "rabbitmq-upgrade", "revive")
 	require.NoError(t, err)
 
 	channel = connect(t, endpointOf(c, node))
-	for _, queue := range []string{"classic", "quorum"} {
+	for _, queue := range []string{"classic", "quorum", "classic-own-ttl", "quorum-own-ttl"} {
 		_, err := channel.QueuePurge(queue, false)
 		require.NoError(t, err)
 	}

@@ -54,14 +54,14 @@ func TestRestartsOfClassicQueuesOverTheirLimit(t *testing.T) {
 		for _, node := range []topology.NodeOutput{rabbit2, rabbit3} {
 			awaitReport(t, c, node, timeout, "the obstacle", func(report peer.Node) bool {
 				return slices.ContainsFunc(report.Problems, func(p peer.Problem) bool {
-					return p.OverLimit && strings.Contains(p.Obstacle, "over-"+node.Name) &&
+					return p.WouldDiscard && strings.Contains(p.Obstacle, "over-"+node.Name) &&
 						!strings.Contains(p.Obstacle, "full-")
 				})
 			})
 		}
 		output, err := s.Warren("up").CombinedOutput()
 		require.Error(t, err, "%s", output)
-		assert.Regexp(t, `over their limit: "over-rabbit.*--accept-loss`, string(output))
+		assert.Regexp(t, `1 message over the length limit of "over-rabbit.*--accept-loss`, string(output))
 		require.Equal(t, started, startTimes(t, c), "no container may be restarted without the override")
 
 		diagnoses := livetest.Diagnoses(t, c)
@@ -79,11 +79,11 @@ func TestRestartsOfClassicQueuesOverTheirLimit(t *testing.T) {
 		fillClassicQueue(t, c, rabbit3, "planned", 2)
 		output, err := s.Warren("stop", "--all", "--yes").CombinedOutput()
 		require.Error(t, err, "%s", output)
-		assert.Regexp(t, `over their limit: "planned" in virtual host "/"\..*--accept-loss`, string(output))
+		assert.Regexp(t, `over the length limit of "planned" in virtual host "/"\..*--accept-loss`, string(output))
 
 		output, err = s.Warren("stop", rabbit3.Name, "--yes", "--accept-loss").CombinedOutput()
 		require.NoError(t, err, "%s", output)
-		assert.Regexp(t, `will drop their oldest messages: "planned"`, string(output))
+		assert.Regexp(t, `discards 1 message over the length limit of "planned"`, string(output))
 		require.NoError(t, c.Start(t.Context(), rabbit3.Container))
 		livetest.WaitHealthy(t, c)
 	})
@@ -94,7 +94,7 @@ func TestRestartsOfClassicQueuesOverTheirLimit(t *testing.T) {
 		output, err := s.Warren("backup", filepath.Join(dir, "archive"), "--key", filepath.Join(dir, "key"),
 			"--yes", "--accept-loss").CombinedOutput()
 		require.NoError(t, err, "%s", output)
-		assert.Regexp(t, `will drop their oldest messages: "saved"`, string(output))
+		assert.Regexp(t, `discards 1 message over the length limit of "saved"`, string(output))
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 	"warren/internal/observe"
 	"warren/internal/parallel"
 	"warren/internal/peer"
-	"warren/internal/plan"
 	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 	"warren/operate/cluster"
@@ -25,27 +24,24 @@ var (
 	// The injectors crashVHost and crashReplicas add the do functions, which depend on the Target.
 	vhostCrashed = nodeChange{
 		marker: "vhost-crashed", description: "stopped the virtual host on %s", undo: restartVHost,
-		check: checkLengthLimits,
+		check: checkLoss,
 	}
 	replicaCrashed = nodeChange{
 		marker: "replica-crashed", description: "crashed the test queues' replicas on %s", undo: restartStopped,
 	}
 	raftSystemStopped = nodeChange{
 		marker: "raft-system-stopped", description: "stopped the Raft system of the quorum queues on %s",
-		do: callFault("stop_raft_system", nil), undo: restartIfRaftStopped, check: checkLengthLimits,
+		do: callFault("stop_raft_system", nil), undo: restartIfRaftStopped, check: checkLoss,
 	}
 	vmFrozen = nodeChange{
 		marker: "vm-frozen", description: "froze the Erlang VM of %s", do: freezeVM, undo: thawVM,
-		check: checkLengthLimits,
+		check: checkLoss,
 	}
 )
 
-// checkLengthLimits returns an [observe.OverLimitError] if a node's classic queues would drop messages when
-// they are restarted.
-func checkLengthLimits(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	return observe.CheckLengthLimits(ctx, observe.Restart{
-		Node: plan.NodeName(node.NodeName), Evaluate: c.DockerOn(node.Host).Evaluator(node.Container),
-	})
+// checkLoss returns an [observe.LossError] if a restart of a node would discard messages.
+func checkLoss(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	return c.RestartOf(node, observe.Restart{}).Check(ctx)
 }
 
 // crashVHost stops the target's virtual host on a follower.
@@ -103,8 +99,8 @@ func restartIfRaftStopped(ctx context.Context, c *cluster.Cluster, node topology
 			return nil
 		}
 		// A node that has lost its metadata store cannot be checked, and only a restart repairs it.
-		if overLimit, ok := errors.AsType[observe.OverLimitError](checkLengthLimits(ctx, c, node)); ok {
-			return overLimit
+		if loss, ok := errors.AsType[observe.LossError](checkLoss(ctx, c, node)); ok {
+			return loss
 		}
 		return killAndStart(ctx, c, node)
 	})

@@ -12,7 +12,7 @@ import (
 )
 
 func TestDamageThatWouldDropMessagesIsNotInjected(t *testing.T) {
-	answer := base64.StdEncoding.EncodeToString([]byte(`{"result": [{"vhost": "/", "name": "invoices"}]}`))
+	answer := base64.StdEncoding.EncodeToString([]byte(`{"result": {"losses": [{"name": "invoices", "messages": 1}]}}`))
 	engine := &enginetest.Fake{Run: func(command []string) (string, int) {
 		assert.Contains(t, command, "eval")
 		return "warren-answer:" + answer + "\n", 0

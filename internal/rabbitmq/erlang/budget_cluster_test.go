@@ -69,7 +69,8 @@ func TestLargeArgumentsDoNotUseUpTheBudget(t *testing.T) {
 			map[string]any{"x-queue-type": "classic", "flags": make([]bool, 55_000)})
 	}
 	for _, call := range []erlang.Call{
-		erlang.Node("quorum_groups", nil), erlang.Node("queues_over_limit", nil), erlang.Replicas("survey", nil),
+		erlang.Loss("restart", map[string]bool{"imminent": true, "allNodes": false}),
+		erlang.Node("quorum_groups", nil), erlang.Replicas("survey", nil),
 		erlang.Doctor("limited_queues", nil), erlang.Doctor("crashed_queues", nil),
 	} {
 		assert.NoError(t, c.Call(t.Context(), c.Nodes()[0], call, nil))

@@ -16,6 +16,10 @@ import (
 var (
 	//go:embed warren_node.erl
 	nodeSource string
+	//go:embed warren_loss.erl
+	lossSource string
+	//go:embed warren_persist.erl
+	persistSource string
 	//go:embed warren_transfer.erl
 	transferSource string
 	//go:embed warren_replicas.erl
@@ -61,6 +65,17 @@ func Node(function string, argument any) Call {
 	return Call{module: module{"warren_node", nodeSource}, function: function, argument: argument}
 }
 
+// Loss returns a call of a function in warren_loss.erl, which finds the messages that an action would discard.
+func Loss(function string, argument any) Call {
+	return Call{
+		module: module{"warren_loss", lossSource}, function: function, argument: argument,
+		dependencies: []module{persistModule()},
+	}
+}
+
+// persistModule returns the module that keeps new messages from being discarded by an imminent restart.
+func persistModule() module { return module{"warren_persist", persistSource} }
+
 // Repair returns a call of a function in node_repair.erl, which restarts stopped replicas and virtual hosts.
 func Repair(function string, argument any) Call {
 	return Call{
@@ -79,7 +94,7 @@ func Transfer(function string, argument any) Call {
 func Replicas(function string, argument any) Call {
 	return Call{
 		module: module{"warren_replicas", replicasSource}, function: function, argument: argument,
-		dependencies: []module{{"warren_node", nodeSource}},
+		dependencies: []module{Loss("", nil).module},
 	}
 }
 

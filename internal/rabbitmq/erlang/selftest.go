@@ -30,6 +30,8 @@ func testedModules() []testedModule {
 		{budgetModule(), []topology.Feature{topology.FeatureDeployment}},
 		{Doctor("", nil).module, []topology.Feature{topology.FeatureInspection}},
 		{Node("", nil).module, []topology.Feature{topology.FeatureDeployment}},
+		{persistModule(), []topology.Feature{topology.FeatureDeployment}},
+		{Loss("", nil).module, []topology.Feature{topology.FeatureDeployment}},
 		{Lock("", nil).module, []topology.Feature{topology.FeatureDeployment}},
 		{Plugins("", nil).module, []topology.Feature{topology.FeaturePluginCheck}},
 		{Transfer("", nil).module, []topology.Feature{topology.FeatureMessages, topology.FeatureBackup}},

@@ -3,11 +3,8 @@
 -module(warren_node).
 
 -export([app_state/1, in_maintenance/1, report/1, max_message_size/1, set_address/1, forget_certificates/1,
-         queues_over_limit/1, stopped_queues_with_limit/1, quorum_groups/1, streams/1, add_replica/1,
-         remove_replica/1, transfer_leadership/1, crashed_queues/1, non_voters/1, write_missing_plugins/1,
-         dead_letters_at_risk/1, self_test/1]).
-%% This function is exported for warren_replicas.
--export([dead_letter_targets/1]).
+         quorum_groups/1, streams/1, add_replica/1, remove_replica/1, transfer_leadership/1, crashed_queues/1,
+         non_voters/1, write_missing_plugins/1, self_test/1]).
 -actions([set_address/1, forget_certificates/1, add_replica/1, remove_replica/1, transfer_leadership/1,
           write_missing_plugins/1]).
 
@@ -104,128 +101,6 @@ configured_backends() ->
     catch
         _:_ -> []
     end.
-
-%% queues_over_limit returns the node's durable classic queues that are meant to reject new messages when
-%% they are full, and contain more persistent messages than their length limit allows. Unacknowledged
-%% messages are included, because a restart requeues them. When such a queue starts, it applies its limit
-%% before its overflow mode (rabbit_amqqueue_process:process_args_policy/1), and drops its oldest messages.
-queues_over_limit(_) ->
-    [name(Queue) || Queue <- queues_with_limit(node()), exceeds_limit(Queue)].
-
-%% stopped_queues_with_limit returns the queues of a node that queues_over_limit would have to count, but that
-%% have stopped. If the node is not this node, it is taken to have failed, together with all its queues.
-stopped_queues_with_limit(Node) ->
-    [name(Queue)
-     || Queue <- queues_with_limit(binary_to_atom(Node)),
-        amqqueue:qnode(Queue) =/= node() orelse not is_process_alive(amqqueue:get_pid(Queue))].
-
-queues_with_limit(Node) ->
-    [Queue
-     || Queue <- queues(rabbit_classic_queue),
-        amqqueue:qnode(Queue) =:= Node,
-        amqqueue:is_durable(Queue),
-        not rabbit_amqqueue:is_exclusive(Queue),
-        rejects_when_full(Queue),
-        is_integer(limit(<<"max-length">>, Queue)) orelse is_integer(limit(<<"max-length-bytes">>, Queue))].
-
-limit(Key, Queue) -> rabbit_queue_type_util:args_policy_lookup(Key, fun min/2, Queue).
-
-setting(Key, Queue) -> rabbit_queue_type_util:args_policy_lookup(Key, fun(_Policy, Argument) -> Argument end, Queue).
-
-rejects_when_full(Queue) ->
-    lists:member(setting(<<"overflow">>, Queue), [<<"reject-publish">>, <<"reject-publish-dlx">>]).
-
-%% An unset limit is an atom, which compares greater than every number. The counts of a queue that is not
-%% running are atoms too. Stopping the node makes no difference to that queue.
-exceeds_limit(Queue) ->
-    [{_, Messages}, {_, Bytes}] = rabbit_amqqueue:info(Queue, [messages_persistent, message_bytes_persistent]),
-    Exceeds = fun(Count, Key) -> is_integer(Count) andalso Count > limit(Key, Queue) end,
-    Exceeds(Messages, <<"max-length">>) orelse Exceeds(Bytes, <<"max-length-bytes">>).
-
-%%% Dead-lettering
-
-%% dead_letters_at_risk returns the node's classic queues that receive dead-lettered messages at most once, which
-%% means that RabbitMQ drops these messages while the node is stopped. The targets for which a delay queue has
-%% messages are also listed as awaited.
-dead_letters_at_risk(_) ->
-    Local = maps:from_list([{amqqueue:get_name(Queue), name(Queue)}
-                            || Queue <- queues(rabbit_classic_queue), amqqueue:qnode(Queue) =:= node()]),
-    LocalTargets = fun(Sources) -> maps:values(maps:with(dead_letter_targets(Sources), Local)) end,
-    Sources = [Queue || Queue <- warren_budget:queues(), dead_letters_at_most_once(Queue)],
-    case LocalTargets(Sources) of
-        [] -> #{targets => [], awaited => []};
-        Targets -> #{targets => Targets, awaited => LocalTargets(lists:filter(fun delays_messages/1, Sources))}
-    end.
-
-%% If both set the overflow mode, a quorum queue uses the policy.
-dead_letters_at_most_once(Queue) ->
-    Overflow = rabbit_queue_type_util:args_policy_lookup(<<"overflow">>, fun(Policy, _Argument) -> Policy end, Queue),
-    is_binary(setting(<<"dead-letter-exchange">>, Queue)) andalso
-        {amqqueue:get_type(Queue), setting(<<"dead-letter-strategy">>, Queue), Overflow} =/=
-            {rabbit_quorum_queue, <<"at-least-once">>, <<"reject-publish">>}.
-
-%% delays_messages returns true if a queue has a message TTL, messages and no consumers, so that its messages are
-%% going to expire. A queue that is not running dead-letters nothing.
-delays_messages(Queue) ->
-    try is_integer(limit(<<"message-ttl">>, Queue)) andalso counts(amqqueue:get_type(Queue), Queue) of
-        {ok, Ready, 0} -> is_integer(Ready) andalso Ready > 0;
-        _ -> false
-    catch
-        exit:_ -> false
-    end.
-
-%% The function stat of a classic queue would restart its expiry timer.
-counts(rabbit_classic_queue, Queue) ->
-    Info = rabbit_amqqueue:info(Queue, [messages_ready, consumers]),
-    {ok, proplists:get_value(messages_ready, Info), proplists:get_value(consumers, Info)};
-counts(rabbit_quorum_queue, Queue) ->
-    rabbit_fifo_client:stat(amqqueue:get_pid(Queue), ?CALL_TIMEOUT);
-counts(_, _) ->
-    unknown.
-
-%% dead_letter_targets returns the sorted names of the existing queues that the dead-lettered messages of the given
-%% queues can reach. It follows each route once, however many queues share it.
-dead_letter_targets(Queues) ->
-    Seen = lists:foldl(fun follow/2, #{}, lists:flatmap(fun dead_letter_routes/1, Queues)),
-    lists:usort([Name || {{resource, _, queue, _} = Name, _} <- maps:keys(Seen),
-                         {ok, _} <- [rabbit_amqqueue:lookup(Name)]]).
-
-%% dead_letter_routes returns where a queue sends its dead-lettered messages. A route consists of a queue or an
-%% exchange, and of the routing key, which is undefined if it varies or does not matter.
-dead_letter_routes(Q) ->
-    {resource, VHost, queue, _} = Name = amqqueue:get_name(Q),
-    case {setting(<<"dead-letter-exchange">>, Q), setting(<<"dead-letter-routing-key">>, Q)} of
-        {Undefined, _} when not is_binary(Undefined) ->
-            [];
-        {<<>>, undefined} ->
-            %% The messages keep the routing keys with which they arrived.
-            [{rabbit_misc:r(VHost, queue, key(B)), undefined} || B <- rabbit_binding:list_for_destination(Name)];
-        {<<>>, Key} ->
-            [{rabbit_misc:r(VHost, queue, Key), undefined}];
-        {Exchange, Key} ->
-            [{rabbit_misc:r(VHost, exchange, Exchange), Key}]
-    end.
-
-%% If the routing key is known, follow skips the bindings of direct exchanges that have a different key.
-follow({{resource, _, queue, _} = Queue, _}, Seen) ->
-    Seen#{{Queue, undefined} => true};
-follow(Route, Seen) when is_map_key(Route, Seen) ->
-    Seen;
-follow({Exchange, Key} = Route, Seen) ->
-    AnyKey = Key =:= undefined orelse not is_direct(Exchange),
-    Next = [{destination(B), Key} || B <- rabbit_binding:list_for_source(Exchange), AnyKey orelse key(B) =:= Key],
-    lists:foldl(fun follow/2, Seen#{Route => true}, Next).
-
-is_direct(Name) ->
-    case rabbit_exchange:lookup(Name) of
-        {ok, Exchange} -> element(3, Exchange) =:= direct;
-        {error, _} -> false
-    end.
-
-%% These functions access the fields of a binding by position, because not every image includes RabbitMQ's
-%% header files.
-key(Binding) -> element(3, Binding).
-destination(Binding) -> element(4, Binding).
 
 %%% Observing replicas
 
@@ -494,23 +369,7 @@ self_test(#{quorum := #{<<"name">> := QuorumName} = Quorum, stream := #{<<"name"
     {ok, {192, 0, 2, 1}} = inet:getaddr("peer", inet),
     ok = forget_certificates(null),
     [] = missing_plugins(),
-    Limited = warren_self_test:declare(<<"limited">>, classic, [
-        {<<"x-max-length">>, long, 1}, {<<"x-overflow">>, longstr, <<"reject-publish">>}
-    ]),
-    [_] = queues_with_limit(Self),
-    [] = queues_over_limit(null),
-    [] = stopped_queues_with_limit(atom_to_binary(Self)),
     [] = crashed_queues(null),
-    Delay = warren_self_test:declare(<<"delay">>, classic, [
-        {<<"x-message-ttl">>, long, 1000}, {<<"x-dead-letter-exchange">>, longstr, <<"amq.direct">>}
-    ]),
-    Exchange = rabbit_misc:r(<<"/">>, exchange, <<"amq.direct">>),
-    ok = rabbit_binding:add({binding, Exchange, <<"key">>, amqqueue:get_name(lookup(Limited)), []}, <<"warren">>),
-    #{targets := [#{name := <<"limited">>}], awaited := []} = dead_letters_at_risk(null),
-    {ok, 0, 0} = counts(rabbit_classic_queue, lookup(Delay)),
-    {ok, 0, 0} = counts(rabbit_quorum_queue, lookup(Quorum)),
-    {ok, 0} = rabbit_amqqueue:delete(lookup(Delay), false, false, <<"warren">>),
-    {ok, 0} = rabbit_amqqueue:delete(lookup(Limited), false, false, <<"warren">>),
     #{queues := [#{name := QuorumName}], first := [#{commit_index := [First]}], second := [Second]} =
         quorum_groups(null),
     #{node := Self, state := [leader], membership := [voter], last_written_index := [Last]} = Second,

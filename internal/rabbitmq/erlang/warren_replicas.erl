@@ -50,7 +50,7 @@ survey(_) ->
 %% as a retry, would be in neither copy. The replicas of the dead-letter targets are therefore restarted, so
 %% that they stop after the classic queues.
 keep_replicating(_) ->
-    Targets = warren_node:dead_letter_targets([Q || Q <- queues(), type(Q) =:= classic, held(Q)]),
+    Targets = warren_loss:dead_letter_targets([Q || Q <- queues(), type(Q) =:= classic, held(Q)]),
     Restart = fun(Server) ->
         Ref = monitor(process, Server),
         receive
@@ -493,7 +493,7 @@ nodes_behind(_) ->
 %% dead_letter_targets returns, for each given queue, the names of the queues that its dead-lettered
 %% messages can reach.
 dead_letter_targets(Names) ->
-    [[N || {resource, _, queue, N} = Target <- warren_node:dead_letter_targets([lookup(Name)]),
+    [[N || {resource, _, queue, N} = Target <- warren_loss:dead_letter_targets([lookup(Name)]),
            Target =/= resource(Name)]
      || Name <- Names].
 

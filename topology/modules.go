@@ -8,6 +8,8 @@ const (
 	// ModuleNodeRepair inspects the node for stopped replicas and virtual hosts. It needs ModuleNodePulse. Its
 	// argument is the path of the file from which the agent reads the result.
 	ModuleNodeRepair = "node_repair"
+	// ModuleReplicaGuard keeps replicas that have lost their data from voting. Its argument is [LedgerPath].
+	ModuleReplicaGuard = "replica_guard"
 	// ModulePromptElection triggers elections as soon as a leader's node goes down. It takes no argument.
 	ModulePromptElection = "prompt_election"
 	// ModulePeerAddresses caches the addresses of other nodes. Its argument is a list of their host names.

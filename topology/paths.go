@@ -11,6 +11,10 @@ const (
 	// RestoringPath exists while a restore is writing to the volume. The node does not start as long as it
 	// exists.
 	RestoringPath = DataPath + "/warren-restoring"
+	// LedgerPath is the directory in which a node lists the replicas that have run on it.
+	LedgerPath = DataPath + "/warren-replicas"
+	// ModuleCachePath is the directory in which a node keeps Warren's compiled Erlang modules.
+	ModuleCachePath = DataPath + "/warren-modules"
 
 	// RabbitMQConfDir is the directory that contains a node's configuration files.
 	RabbitMQConfDir = "/etc/rabbitmq"

@@ -35,6 +35,10 @@ func (d nodeData) serialFile() string { return filepath.Join(d.directory(), "rab
 // repairsFile returns the path of the file in which the agent records its repairs.
 func (d nodeData) repairsFile() string { return filepath.Join(d.volumePath, "warren-repairs.json") }
 
+// rosterFile returns the path of the file in which the agent records the incarnations of the nodes. A backup
+// omits it, so that a restored node supersedes the node that was saved.
+func (d nodeData) rosterFile() string { return filepath.Join(d.volumePath, "warren-roster.json") }
+
 // spaceForRecovery returns the number of free bytes that the node needs in order to boot. A boot copies the
 // write-ahead logs to segment files before it deletes them.
 func (d nodeData) spaceForRecovery() int64 {

@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -58,6 +59,12 @@ type Agent struct {
 	data  nodeData
 	log   *slog.Logger
 
+	// roster tells whether the node has been replaced. Agents sign what they tell each other about it with
+	// cookie. firstExchange is closed once the other agents have been asked.
+	roster        *roster
+	cookie        string
+	firstExchange chan struct{}
+
 	// reaper starts child processes and reaps orphaned ones.
 	reaper reconcile.Reaper
 	// server is the rabbitmq-server process. It is nil until RabbitMQ has been started.
@@ -91,7 +98,10 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 		stoppingPeers: map[plan.NodeName]bool{},
 		peers:         peer.NewClient(nil),
 		data:          nodeData{volumePath: topology.DataPath, node: string(desired.Self)},
+		cookie:        cookie,
+		firstExchange: make(chan struct{}),
 	}
+	a.roster = loadRoster(a.data.rosterFile(), a.data.node)
 	a.tools = rabbitmq.LocalTools{Start: a.reaper.Start, Wait: a.reaper.Wait}
 	a.rabbit = rabbitmq.ForAgent(cookie, a.tools, nil)
 	a.store.setPhase(peer.Preparing, "")
@@ -137,8 +147,12 @@ func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 	go a.probeSilentNode(ctx)
 	go a.serve(ctx)
 	go a.exportClusterMetrics(ctx)
+	go a.followIncarnations(ctx, a.firstExchange)
 	if err := a.start(ctx, stop); err != nil {
 		return err
+	}
+	if a.server == nil && a.roster.isReplaced() {
+		return a.stayOut(stop)
 	}
 
 	restart := make(chan peer.ProblemKind, 1)
@@ -147,6 +161,8 @@ func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 	go supervisor.run(ctx, restart)
 
 	select {
+	case <-a.roster.replaced:
+		return errReplaced // The exit kills RabbitMQ at once. The agent then starts again, and stays out.
 	case reason := <-restart:
 		return a.exitForRepair(ctx, reason)
 	case <-stop:
@@ -185,7 +201,7 @@ func (a *Agent) discardFirstBoot() {
 const hasBootedPath = topology.RunPath + "/has-booted"
 
 // start runs the planner's actions until RabbitMQ has started. It returns nil without starting RabbitMQ if
-// stop is closed first.
+// stop is closed first, or if the node has been replaced.
 func (a *Agent) start(ctx context.Context, stop <-chan struct{}) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -193,11 +209,16 @@ func (a *Agent) start(ctx context.Context, stop <-chan struct{}) error {
 		select {
 		case <-stop:
 			cancel()
+		case <-a.roster.replaced:
+			cancel()
 		case <-ctx.Done():
 		}
 	}()
 	if !a.awaitCertificate(ctx) {
 		return nil // The agent was stopped before RabbitMQ started.
+	}
+	if err := a.handleLostFiles(ctx); err != nil && ctx.Err() == nil {
+		return err
 	}
 	desired := a.desired
 	desired.Scope = plan.ScopeStart
@@ -283,20 +304,44 @@ func (a *Agent) recordIdentity(ctx context.Context) {
 
 // Start starts the RabbitMQ process, with the Erlang modules of Warren that the environment lists. The
 // control loop calls it, like Stop and SetDataAside, when the planner asks for that action.
-func (a *Agent) Start(context.Context) error {
-	script, err := erlang.ModulesScript(cmp.Or(os.Getenv(topology.ModulesVariable), "{}"))
+func (a *Agent) Start(ctx context.Context) error {
+	if err := a.claimName(ctx); err != nil {
+		return err
+	}
+	scripts, err := erlang.ModulesScripts(cmp.Or(os.Getenv(topology.ModulesVariable), "{}"))
 	if err != nil {
 		return err
 	}
-	return a.startServer(script)
+	return a.startServer(scripts)
 }
 
-// startupScriptPath is the path of the Erlang script that the node runs after it has booted.
-const startupScriptPath = topology.RunPath + "/startup.erl"
+// These are the paths of the Erlang scripts that the node runs before and after it boots.
+const (
+	bootScriptPath    = topology.RunPath + "/boot.erl"
+	startupScriptPath = topology.RunPath + "/startup.erl"
+)
 
-// startServer starts RabbitMQ with a script created by [erlang.StartupScript].
-func (a *Agent) startServer(startupScript string) error {
-	if err := os.WriteFile(startupScriptPath, []byte(startupScript), 0o600); err != nil {
+// installScripts writes the scripts to files, and returns the environment that makes RabbitMQ run them.
+func installScripts(scripts erlang.NodeScripts) (environment []string, err error) {
+	arguments := os.Getenv(topology.ErlangArgsVariable)
+	if scripts.BeforeBoot != "" {
+		if err := os.WriteFile(bootScriptPath, []byte(scripts.BeforeBoot), 0o600); err != nil {
+			return nil, err
+		}
+		arguments += " " + erlang.BootArguments(bootScriptPath)
+		environment = append(environment, erlang.NoBootVariable+"=true")
+	}
+	if err := os.WriteFile(startupScriptPath, []byte(scripts.Startup), 0o600); err != nil {
+		return nil, err
+	}
+	arguments += " " + erlang.StartupArguments(startupScriptPath)
+	return append(environment, topology.ErlangArgsVariable+"="+arguments), nil
+}
+
+// startServer starts RabbitMQ with the given scripts.
+func (a *Agent) startServer(scripts erlang.NodeScripts) error {
+	scriptEnvironment, err := installScripts(scripts)
+	if err != nil {
 		return err
 	}
 	removed, err := a.data.removeEmptyFlagsFile(a.desired.Series)
@@ -309,9 +354,7 @@ func (a *Agent) startServer(startupScript string) error {
 
 	// The server is always stopped gracefully, so no context may kill it.
 	server := exec.CommandContext(context.Background(), "rabbitmq-server")
-	server.Env = append(os.Environ(), pluginsEnvironment("/")...)
-	server.Env = append(server.Env, topology.ErlangArgsVariable+"="+os.Getenv(topology.ErlangArgsVariable)+" "+
-		erlang.StartupArguments(startupScriptPath))
+	server.Env = slices.Concat(os.Environ(), pluginsEnvironment("/"), scriptEnvironment)
 	server.Stdout, server.Stderr = os.Stdout, os.Stderr
 	if err := a.reaper.Start(server); err != nil {
 		return err
@@ -339,7 +382,12 @@ func (a *Agent) Stop(ctx context.Context) error {
 }
 
 // SetDataAside moves the node's data to another directory on its volume.
-func (a *Agent) SetDataAside(context.Context) error {
+func (a *Agent) SetDataAside(ctx context.Context) error {
+	// The name may be missing from the cluster because its new owner is about to join.
+	a.exchangeWithAll(ctx)
+	if a.roster.isReplaced() {
+		return errReplaced
+	}
 	return a.setDataAside("the cluster has removed this node")
 }
 

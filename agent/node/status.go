@@ -193,6 +193,7 @@ func (a *Agent) handler() http.Handler {
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(status) // This only fails if the client has disconnected.
 	})
+	mux.HandleFunc("POST "+peer.IncarnationsPath, a.serveIncarnations)
 	// The response is small, so compression would gain little, and it would cost the agent a megabyte of
 	// memory.
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true}))

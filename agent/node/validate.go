@@ -36,7 +36,7 @@ func (a *Agent) Validate(ctx context.Context, cookie string) error {
 	if err != nil {
 		return err
 	}
-	if err := a.startServer(script); err != nil {
+	if err := a.startServer(erlang.NodeScripts{Startup: script}); err != nil {
 		return err
 	}
 

@@ -286,8 +286,6 @@ func suggestedCommands(err error) []string {
 // the data disappear together with the containers.
 func testDowngradeWithoutLabels(t *testing.T, s *sharedStack) {
 	olderImage := map[string]any{"warren:image": "warren/rabbitmq:4.0"}
-	// Declare the queue well before the containers are removed. A node persists its replica of a new queue
-	// only after half a second, and if a majority is killed before that, the nodes start new, empty replicas.
 	declareQuorumQueue(t, s.c, "wanted", 3)
 	started := startTimes(t, s.c)
 	remove := func(nodes ...topology.NodeOutput) {

@@ -21,9 +21,6 @@ func TestAMajorityThatDoesNotRespond(t *testing.T) {
 	_, c := deploy(t, nil)
 	fillQueue(t, c, "frozen")
 	fillQueue(t, c, "paused")
-	// RabbitMQ records a new replica on disk after half a second. A majority that froze before then would
-	// come back empty; see docs/storage.md#a-newly-declared-queue-can-come-back-empty.
-	time.Sleep(5 * time.Second)
 	majority, remaining := c.Nodes()[:2], c.Nodes()[2]
 
 	t.Run("frozen", func(t *testing.T) {

@@ -128,6 +128,7 @@ func (c *Cluster) StartNode(name string) {
 	args := []string{"--volume", c.Container(name) + "-data:" + topology.DataPath, "--stop-timeout", "180",
 		"--memory", "512m", "--restart", "unless-stopped",
 		"--env", topology.ErlangArgsVariable + "=" + topology.NoBusyWaitArgs,
+		"--env", topology.ModulesVariable + "=" + render.ErlangModules(c.Cluster, topology.SelfTest{}),
 		"--env", topology.ToolArgsVariable + "=" + topology.NoBusyWaitArgs}
 	for _, port := range []int{topology.AMQPPort, topology.ManagementPort, topology.PrometheusPort,
 		topology.DistributionPort, topology.AgentPort} {

@@ -261,9 +261,11 @@ func (d dockerEngine) bootNode(
 		chown -R rabbitmq:rabbitmq /var/lib/rabbitmq && chmod 644 /run/warren/definitions.json &&
 		exec setpriv --reuid=rabbitmq --regid=rabbitmq --init-groups rabbitmq-server`
 	const scriptPath = "/tmp/startup.erl"
-	script, err := erlang.ModulesScript(render.ErlangModules(c, topology.SelfTest{}))
+	scripts, err := erlang.ModulesScripts(render.ErlangModules(c, topology.SelfTest{}))
 	require.NoError(t, err)
-	upload := map[string][]byte{topology.DefinitionsPath: files["definitions.json"], scriptPath: []byte(script)}
+	upload := map[string][]byte{
+		topology.DefinitionsPath: files["definitions.json"], scriptPath: []byte(scripts.Startup),
+	}
 	if c.HasTLS() {
 		cert := testCertificate(t)
 		upload[topology.CertificatePath] = []byte(cert.PEM())

@@ -88,6 +88,7 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	if selfTest.Check(topology.FeatureRepairs) == nil {
 		// This module also runs if repairs are turned off, because HAProxy and the doctor use its findings.
 		modules[topology.ModuleNodeRepair] = topology.InspectionPath
+		modules[topology.ModuleReplicaGuard] = topology.LedgerPath
 	}
 	if detectionOf(c).PromptElection && selfTest.Check(topology.FeaturePromptElection) == nil {
 		// This module starts Raft elections as soon as a leader's node is down.

@@ -71,6 +71,7 @@ func TestNodesDoNotStartModulesThatFailedTheSelfTest(t *testing.T) {
 	// The JSON maps each of Warren's Erlang modules that a node starts to the module's argument. 15700 is the
 	// agent's port, topology.AgentPort.
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_repair": "/dev/shm/warren-inspection.json",
+		"replica_guard": "/var/lib/rabbitmq/warren-replicas",
 		"node_pulse": 15700, "prompt_election": null, "channel_reserve": 13341,
 		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"], "quick_shutdown": null}`,
 		render.ErlangModules(cluster, selfTest))
@@ -79,6 +80,7 @@ func TestNodesDoNotStartModulesThatFailedTheSelfTest(t *testing.T) {
 	selfTest.Fail(topology.FeatureChannelReserve, "a function is missing")
 	selfTest.Fail(topology.FeaturePeerAddresses, "a function is missing")
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_repair": "/dev/shm/warren-inspection.json",
+		"replica_guard": "/var/lib/rabbitmq/warren-replicas",
 		"node_pulse": 15700}`,
 		render.ErlangModules(cluster, selfTest))
 }

@@ -74,7 +74,7 @@ type Answer struct {
 // RunAll makes several calls one after another, with a single run of rabbitmqctl. It returns an answer for
 // each call. Each call has a budget of its own, and a call that fails does not affect the others.
 func RunAll(ctx context.Context, evaluate Evaluator, calls ...Call) ([]Answer, error) {
-	text, err := script(false, calls...)
+	text, err := script(scriptOptions{when: now}, calls...)
 	if err != nil {
 		return nil, err
 	}
@@ -119,13 +119,40 @@ func (a Answer) Decode(result any) error {
 // StartupScript returns a script that makes the given calls in the background once a node has started. A
 // failed call is logged as a warning in the node's log. Write the script to a file, and add
 // [StartupArguments] to the arguments of the node's Erlang VM.
-func StartupScript(calls ...Call) (string, error) { return script(true, calls...) }
+func StartupScript(calls ...Call) (string, error) {
+	return script(scriptOptions{when: atStartup}, calls...)
+}
 
 // StartupArguments returns the arguments that make an Erlang VM run the script at path.
 func StartupArguments(path string) string { return "-run file eval " + path }
 
+// BootArguments returns the arguments that make an Erlang VM run the script at path, and then boot RabbitMQ.
+// They need [NoBootVariable] in the environment.
+func BootArguments(path string) string { return StartupArguments(path) + " -s rabbit boot" }
+
+// NoBootVariable is the environment variable that makes rabbitmq-server start only the Erlang VM.
+const NoBootVariable = "RABBITMQ_NODE_ONLY"
+
+// timing says when a script runs, and therefore how it reports on its calls.
+type timing string
+
+const (
+	// now prints the results.
+	now timing = "now"
+	// beforeBoot ends the Erlang VM if a call fails.
+	beforeBoot timing = "before-boot"
+	// atStartup makes the calls in the background, and logs their failures.
+	atStartup timing = "startup"
+)
+
+type scriptOptions struct {
+	when timing
+	// cache is the directory in which compiled modules are kept. If it is empty, they are not kept.
+	cache string
+}
+
 // script returns loader.erl with its variable Request bound to the calls.
-func script(atStartup bool, calls ...Call) (string, error) {
+func script(options scriptOptions, calls ...Call) (string, error) {
 	modules := []map[string]any{}
 	encodedCalls := []map[string]any{}
 	var seen []module
@@ -140,7 +167,9 @@ func script(atStartup bool, calls ...Call) (string, error) {
 			modules = append(modules, map[string]any{"name": m.name, "checksum": m.checksum(), "source": m.source})
 		}
 	}
-	request, err := json.Marshal(map[string]any{"modules": modules, "calls": encodedCalls, "startup": atStartup})
+	request, err := json.Marshal(map[string]any{
+		"modules": modules, "calls": encodedCalls, "when": options.when, "cache": options.cache,
+	})
 	if err != nil {
 		return "", err
 	}

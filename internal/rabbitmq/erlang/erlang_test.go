@@ -52,7 +52,7 @@ func TestAFailedCallDoesNotAffectTheOthers(t *testing.T) {
 
 // An argument must only appear in the script in base64, so that it cannot inject Erlang code.
 func TestAnArgumentCannotBecomeCode(t *testing.T) {
-	text, err := script(false, Node("add_replica", `"), halt(). %`))
+	text, err := script(scriptOptions{when: now}, Node("add_replica", `"), halt(). %`))
 	require.NoError(t, err)
 	binding, rest, _ := strings.Cut(text, "\n")
 	assert.Regexp(t, `^Request = "[A-Za-z0-9+/=]+",$`, binding)

@@ -5,19 +5,45 @@
 %%
 %% The variable Request is bound before the script runs; see the function script in erlang.go. The script is
 %% evaluated by `rabbitmqctl eval` on a running node, or by file:eval/1 when a node starts.
-#{<<"modules">> := Modules, <<"calls">> := Calls, <<"startup">> := AtStartup} =
+#{<<"modules">> := Modules, <<"calls">> := Calls, <<"when">> := When, <<"cache">> := Cache} =
     rabbit_json:decode(base64:decode(Request)),
 
 %% The source is compiled from an in-memory file, so that this also works on a node with a full disk.
 %% Optimization is turned off because it would double the compile time.
-Compile = fun(Module, Checksum, Source) ->
+Compile = fun(Module, Source) ->
     File = lists:concat(["/dev/shm/", Module, ".erl"]),
     ok = file:write_file(File, Source),
     Compiled = compile:file(File, [binary, return_errors, no_ssa_opt]),
     ok = file:delete(File),
     {ok, Module, Beam} = Compiled,
+    Beam
+end,
+
+%% A boot does not wait for the compiler if the cache directory has the module. The files are compressed, because
+%% that gives them a checksum. A damaged file and a failed write only cost time.
+CompileOnce = fun
+    (Module, _, Source) when Cache =:= <<>> ->
+        Compile(Module, Source);
+    (Module, Checksum, Source) ->
+        Path = filename:join(Cache, Module),
+        Version = {Checksum, erlang:system_info(version)},
+        try
+            {ok, Stored} = file:read_file(Path),
+            {Version, Cached} = binary_to_term(Stored),
+            Cached
+        catch
+            error:_ ->
+                Fresh = Compile(Module, Source),
+                _ = file:make_dir(Cache),
+                _ = file:write_file(Path, term_to_binary({Version, Fresh}, [compressed])),
+                Fresh
+        end
+end,
+
+Install = fun(Module, Checksum, Source) ->
+    Beam = CompileOnce(Module, Checksum, Source),
     code:soft_purge(Module),
-    {module, Module} = code:load_binary(Module, File, Beam),
+    {module, Module} = code:load_binary(Module, lists:concat([Module, ".erl"]), Beam),
     persistent_term:put({warren, Module}, {Checksum, Beam})
 end,
 
@@ -26,7 +52,7 @@ end,
 Load = fun(#{<<"name">> := Name, <<"checksum">> := Checksum, <<"source">> := Source}) ->
     Module = binary_to_atom(Name),
     IsLoaded = fun() -> element(1, persistent_term:get({warren, Module}, {none})) =:= Checksum end,
-    Once = fun() -> IsLoaded() orelse Compile(Module, Checksum, Source) end,
+    Once = fun() -> IsLoaded() orelse Install(Module, Checksum, Source) end,
     try IsLoaded() orelse global:trans({{warren, Module}, self()}, Once, [node()]) of
         _ -> ok
     catch
@@ -56,11 +82,15 @@ Print = fun(Outcome) ->
     io:put_chars(iolist_to_binary(["warren-answer:", base64:encode(iolist_to_binary(Answer)), $\n]))
 end,
 
-case AtStartup of
-    false ->
+case When of
+    <<"now">> ->
         Loaded = LoadAll(),
         lists:foreach(fun(Each) -> Print(Call(Each, Loaded)) end, Calls);
-    true ->
+    <<"before-boot">> ->
+        Loaded = LoadAll(),
+        [begin io:format("Warren's module ~ts did not start: ~ts~n", [Name, Error]), halt(1) end
+         || #{<<"module">> := Name} = Each <- Calls, {error, Error} <- [Call(Each, Loaded)]];
+    <<"startup">> ->
         %% The calls run in a separate process, so that a failure does not stop the node.
         spawn(fun() ->
             Loaded = LoadAll(),

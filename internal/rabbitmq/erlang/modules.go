@@ -38,6 +38,10 @@ var (
 	pulseSource string
 	//go:embed node_repair.erl
 	repairSource string
+	//go:embed replica_guard.erl
+	guardSource string
+	//go:embed warren_redirect.erl
+	redirectSource string
 	//go:embed prompt_election.erl
 	electionSource string
 	//go:embed peer_addresses.erl
@@ -60,6 +64,9 @@ func budgetModule() module { return module{"warren_budget", budgetSource} }
 // processModule returns the module with which the resident modules start their processes.
 func processModule() module { return module{"warren_process", processSource} }
 
+// redirectModule returns the module that redirects calls of RabbitMQ's modules.
+func redirectModule() module { return module{"warren_redirect", redirectSource} }
+
 // Node returns a call of a function in warren_node.erl, which observes and changes nodes and replicas.
 func Node(function string, argument any) Call {
 	return Call{module: module{"warren_node", nodeSource}, function: function, argument: argument}
@@ -80,7 +87,10 @@ func persistModule() module { return module{"warren_persist", persistSource} }
 func Repair(function string, argument any) Call {
 	return Call{
 		module: module{topology.ModuleNodeRepair, repairSource}, function: function, argument: argument,
-		dependencies: []module{{topology.ModuleNodePulse, pulseSource}, {"warren_node", nodeSource}},
+		dependencies: []module{
+			{topology.ModuleNodePulse, pulseSource}, {topology.ModuleReplicaGuard, guardSource},
+			{"warren_node", nodeSource},
+		},
 	}
 }
 
@@ -122,7 +132,9 @@ func Lock(function string, argument any) Call {
 // warren_sandbox.erl. A sandbox is a temporary node that opens the data in a backup. Use the call in the
 // [StartupScript] of an Erlang VM that does not boot RabbitMQ automatically.
 func BootSandbox() Call {
-	return Call{module: module{"warren_sandbox", sandboxSource}, function: "boot"}
+	return Call{
+		module: module{"warren_sandbox", sandboxSource}, function: "boot", dependencies: []module{redirectModule()},
+	}
 }
 
 // residentModules returns, by name, the modules that run for the whole lifetime of a node.
@@ -130,6 +142,7 @@ func residentModules() map[string]module {
 	return map[string]module{
 		topology.ModuleNodePulse:      {topology.ModuleNodePulse, pulseSource},
 		topology.ModuleNodeRepair:     {topology.ModuleNodeRepair, repairSource},
+		topology.ModuleReplicaGuard:   {topology.ModuleReplicaGuard, guardSource},
 		topology.ModulePromptElection: {topology.ModulePromptElection, electionSource},
 		topology.ModulePeerAddresses:  {topology.ModulePeerAddresses, addressesSource},
 		topology.ModuleQuietLogins:    {topology.ModuleQuietLogins, quietLoginsSource},
@@ -138,22 +151,42 @@ func residentModules() map[string]module {
 	}
 }
 
-// ModulesScript returns the [StartupScript] that starts a node's resident modules. modulesJSON is a JSON
-// object that maps each module's name to its argument. An unknown module is an error.
-func ModulesScript(modulesJSON string) (string, error) {
+// NodeScripts contains the scripts that an Erlang VM runs around the boot of RabbitMQ.
+type NodeScripts struct {
+	// BeforeBoot is for [BootArguments]. It is empty if nothing has to precede the boot.
+	BeforeBoot string
+	// Startup is for [StartupArguments].
+	Startup string
+}
+
+// ModulesScripts returns the scripts that start a node's resident modules. modulesJSON is a JSON object that
+// maps each module's name to its argument. An unknown module is an error.
+func ModulesScripts(modulesJSON string) (NodeScripts, error) {
 	var arguments map[string]any
 	if err := json.Unmarshal([]byte(modulesJSON), &arguments); err != nil {
-		return "", fmt.Errorf("parsing the list of Erlang modules: %w", err)
+		return NodeScripts{}, fmt.Errorf("parsing the list of Erlang modules: %w", err)
 	}
 	var calls []Call
 	for _, name := range slices.Sorted(maps.Keys(arguments)) {
 		m, known := residentModules()[name]
 		if !known {
-			return "", fmt.Errorf("cannot start the unknown Erlang module %q", name)
+			return NodeScripts{}, fmt.Errorf("cannot start the unknown Erlang module %q", name)
 		}
 		calls = append(calls, Call{
 			module: m, function: "start", argument: arguments[name], dependencies: []module{processModule()},
 		})
 	}
-	return StartupScript(calls...)
+	startup, err := script(scriptOptions{when: atStartup, cache: topology.ModuleCachePath}, calls...)
+	if err != nil {
+		return NodeScripts{}, err
+	}
+	ledger, isGuarded := arguments[topology.ModuleReplicaGuard]
+	if !isGuarded {
+		return NodeScripts{Startup: startup}, nil
+	}
+	install, err := script(scriptOptions{when: beforeBoot, cache: topology.ModuleCachePath}, Call{
+		module: residentModules()[topology.ModuleReplicaGuard], function: "install", argument: ledger,
+		dependencies: []module{redirectModule()},
+	})
+	return NodeScripts{BeforeBoot: install, Startup: startup}, err
 }

@@ -8,8 +8,8 @@
 -module(node_repair).
 
 -export([start/1, repair/1, restart_stopped/1, diagnose/1, self_test/1]).
-%% The other nodes call this function.
--export([local_voters/1]).
+%% The other nodes call these functions.
+-export([local_voters/1, local_damage/1]).
 -actions([start/1, repair/1, restart_stopped/1]).
 
 %% These modules and functions only exist in some series, so the self-test does not require them.
@@ -22,6 +22,8 @@
 -define(RECHECK_INTERVAL, 50).
 %% The timeout for a query of another node, in milliseconds.
 -define(PEER_TIMEOUT, 2000).
+%% The timeout for the start of a replica on another node, in milliseconds.
+-define(RELEASE_TIMEOUT, 30000).
 %% How long the names of the local replicas are cached, in seconds.
 -define(CACHE_TIME, 20).
 %% diagnose/1 watches the node for this many milliseconds. The node is busy if it executes more reductions
@@ -30,6 +32,9 @@
 -define(BUSY_REDUCTIONS, 50000).
 %% A connection needs a port and about ten processes. With fewer than this number left, the node is full.
 -define(RESERVE, 50).
+
+%% A key is a list of a virtual host and a queue name.
+-type key() :: [binary()].
 
 %%% Inspecting
 
@@ -90,7 +95,7 @@ problems(Cache) ->
         fun() ->
             Replicas = stopped_queue_replicas(Cache),
             {Missing, Stopped} = lists:partition(fun(Problem) -> maps:is_key(noData, Problem) end, Replicas),
-            Stopped ++ stopped_stream_coordinator() ++ stopped_vhosts(Missing) ++ maintenance_flag() ++
+            Stopped ++ stopped_stream_coordinator() ++ stopped_vhosts() ++ maintenance_flag() ++
                 rebuilds(Missing)
         end
     ]).
@@ -166,43 +171,23 @@ stopped_queue_replica(Queue, Server) ->
     {resource, VHost, queue, Name} = amqqueue:get_name(Queue),
     Problem = #{kind => 'replica-stopped', vhost => VHost, name => Name},
     %% The UID tells apart successive queues with the same name.
-    ID = recorded_uid(Queue, atom_to_binary(Server)),
-    case {whereis(Server), local_data(Queue)} of
-        {undefined, {ok, UID}} ->
+    ID = replica_guard:recorded_uid(Queue, atom_to_binary(Server)),
+    case {whereis(Server), replica_guard:data(Queue)} of
+        {undefined, {intact, UID}} ->
             Problem#{id => UID, repair => restarter(quorum_queues, Server)};
-        {undefined, none} ->
+        {undefined, _} ->
             Problem#{id => ID, noData => true};
         {Pid, _} ->
             Problem#{id => <<"recovering ", ID/binary>>, process => text("~w", [Pid]),
                      obstacle => <<"it keeps crashing while it reads its log">>}
     end.
 
-%% local_data returns the UID of the local replica. It returns none if the replica has no files, or if they
-%% belong to an earlier queue with the same name.
-local_data(Queue) ->
-    UID = ra_directory:uid_of(quorum_queues, server(Queue)),
-    case is_binary(UID) andalso recorded_uid(Queue, UID) =:= UID andalso has_files(UID) of
-        true -> {ok, UID};
-        false -> none
-    end.
-
-%% Only RabbitMQ 4.3 and later record the UIDs of a queue's replicas.
-recorded_uid(Queue, Default) ->
-    case amqqueue:get_type_state(Queue) of
-        #{nodes := #{} = UIDs} -> maps:get(node(), UIDs, Default);
-        _ -> Default
-    end.
-
-%% A directory that cannot be read may still have files.
-has_files(UID) ->
-    not lists:member(file:list_dir(ra_env:server_data_dir(quorum_queues, UID)), [{ok, []}, {error, enoent}]).
-
 server(Queue) -> element(1, amqqueue:get_pid(Queue)).
 
 restarter(System, Server) -> fun() -> ra:restart_server(System, {Server, node()}) end.
 
-stopped_vhosts(MissingReplicas) ->
-    [stopped_vhost(VHost, MissingReplicas) || VHost <- staying_stopped(rabbit_vhost:list_names(), ?RECHECKS)].
+stopped_vhosts() ->
+    [stopped_vhost(VHost) || VHost <- staying_stopped(rabbit_vhost:list_names(), ?RECHECKS)].
 
 %% A virtual host is not running while it is being created either, and it has no UID. If a client keeps creating and
 %% deleting one, successive inspections could mistake it for a stopped one, unless they watch it for a while.
@@ -215,15 +200,11 @@ staying_stopped(VHosts, Rechecks) ->
             Stopped
     end.
 
-%% When a virtual host starts, RabbitMQ replaces each replica that has no data with an empty voter, which could
-%% help to elect a leader that lacks confirmed messages.
-stopped_vhost(VHost, MissingReplicas) ->
+stopped_vhost(VHost) ->
     Problem = #{kind => 'vhost-stopped', id => VHost, vhost => VHost},
-    WithoutData = [Name || #{vhost := V, name := Name} <- MissingReplicas, V =:= VHost],
-    case {rabbit_vhost_sup_sup:get_vhost_sup(VHost), WithoutData} of
-        {{ok, _}, _} -> Problem#{obstacle => <<"RabbitMQ is restarting it">>};
-        {_, [Name | _]} -> Problem#{obstacle => <<"the replica of queue ", Name/binary, " must be rebuilt first">>};
-        {_, []} -> Problem#{repair => fun() -> rabbit_vhost_sup_sup:start_vhost(VHost) end}
+    case rabbit_vhost_sup_sup:get_vhost_sup(VHost) of
+        {ok, _} -> Problem#{obstacle => <<"RabbitMQ is restarting it">>};
+        _ -> Problem#{repair => fun() -> rabbit_vhost_sup_sup:start_vhost(VHost) end}
     end.
 
 %% A boot clears the flag, but ignores a failure to do so. A drain sets the flag before it suspends the listeners.
@@ -325,8 +306,60 @@ rebuilds(Missing) ->
     Problems = maps:to_list(maps:merge(Interrupted, Known)),
     Voters = voters([server(Queue) || {Key, _} <- Problems, Queue <- quorum_queue(Key)]),
     HasAlarm = Problems =/= [] andalso rabbit_alarm:get_alarms() =/= [],
-    [Problem#{rebuild => true, repair => fun() -> rebuild(Key) end, postponed => postponement(Key, Voters, HasAlarm)}
-     || {Key, Problem} <- Problems].
+    BeyondRepair = beyond_repair([Key || {Key, _} <- Problems]),
+    [
+        case BeyondRepair of
+            #{Key := _} -> Problem#{rebuild => true, repair => fun() -> start_remains(Key) end, postponed => <<>>};
+            #{} -> Problem#{rebuild => true, repair => fun() -> rebuild(Key) end,
+                            postponed => postponement(Key, Voters, HasAlarm)}
+        end
+     || {Key, Problem} <- Problems
+    ].
+
+%% beyond_repair finds the queues whose replica has been held back on this node, and whose other members all report
+%% that they have lost data too. There is nothing to wait for. A crash during the deletion of a queue can leave it
+%% in this state. The result maps each such queue to the damage on each of its members.
+-spec beyond_repair([key()]) -> #{key() => [{node(), truncated | missing}]}.
+beyond_repair(Keys) ->
+    Held = [{Key, Queue} || Key <- Keys, Queue <- quorum_queue(Key), replica_guard:is_held(server(Queue))],
+    Nodes = [Node || Held =/= [], Node <- [node() | nodes()]],
+    Answers = lists:zip(Nodes, erpc:multicall(Nodes, ?MODULE, local_damage, [[K || {K, _} <- Held]], ?PEER_TIMEOUT)),
+    maps:from_list([
+        {Key, Damaged}
+     || {Key, Queue} <- Held,
+        Members <- [rabbit_amqqueue:get_quorum_nodes(Queue)],
+        Damaged <- [[{Node, Damage} || {Node, {ok, #{Key := Damage}}} <- Answers, lists:member(Node, Members)]],
+        length(Damaged) =:= length(Members)
+    ]).
+
+%% local_damage maps those of the given queues whose replica on this node is stopped and has lost data to the damage.
+-spec local_damage([key()]) -> #{key() => truncated | missing}.
+local_damage(Keys) ->
+    maps:from_list([{Key, Damage} || state() =:= running, Key <- Keys, Queue <- quorum_queue(Key),
+                                     Damage <- [damage(Queue)], Damage =/= none]).
+
+-spec damage(amqqueue:amqqueue()) -> truncated | missing | none.
+damage(Queue) ->
+    case whereis(server(Queue)) =:= undefined andalso replica_guard:data(Queue) of
+        truncated -> truncated;
+        missing -> missing;
+        _ -> none
+    end.
+
+%% start_remains starts a queue that is beyond repair. Replicas that still have a part of the log start without
+%% the empty replicas, which could outvote them.
+-spec start_remains(key()) -> ok.
+start_remains(Key) ->
+    Damaged = maps:get(Key, beyond_repair([Key]), []),
+    Nodes =
+        case [Node || {Node, truncated} <- Damaged] of
+            [] -> [Node || {Node, missing} <- Damaged];
+            Truncated -> Truncated
+        end,
+    _ = [{ok, ok} = Answer || Queue <- quorum_queue(Key),
+                              Answer <- erpc:multicall(Nodes, replica_guard, release, [Queue], ?RELEASE_TIMEOUT)],
+    _ = [ra:trigger_election({server(Queue), Node}) || Queue <- quorum_queue(Key), Node <- lists:sublist(Nodes, 1)],
+    ok.
 
 %% quorum_queue returns a list with the queue, or an empty list if there is no such quorum queue.
 quorum_queue([VHost, Name]) ->
@@ -379,7 +412,7 @@ rebuild(Key) ->
 
 needs_replica(Queue, IsInterrupted) ->
     case is_member(Queue) of
-        true -> whereis(server(Queue)) =:= undefined andalso local_data(Queue) =:= none;
+        true -> damage(Queue) =/= none;
         false -> IsInterrupted
     end.
 

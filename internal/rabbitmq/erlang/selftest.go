@@ -36,6 +36,7 @@ func testedModules() []testedModule {
 		{Plugins("", nil).module, []topology.Feature{topology.FeaturePluginCheck}},
 		{Transfer("", nil).module, []topology.Feature{topology.FeatureMessages, topology.FeatureBackup}},
 		{resident[topology.ModuleNodePulse], []topology.Feature{topology.FeaturePulse, topology.FeatureRepairs}},
+		{resident[topology.ModuleReplicaGuard], []topology.Feature{topology.FeatureRepairs}},
 		{resident[topology.ModuleNodeRepair], []topology.Feature{topology.FeatureRepairs}},
 		{resident[topology.ModulePromptElection], []topology.Feature{topology.FeaturePromptElection}},
 		{resident[topology.ModulePeerAddresses], []topology.Feature{topology.FeaturePeerAddresses}},
@@ -51,7 +52,7 @@ func testedModules() []testedModule {
 func Version() string {
 	hash := crc32.NewIEEE()
 	fmt.Fprint(hash, module{source: loader}.checksum(), module{source: selfTestSource}.checksum(),
-		processModule().checksum())
+		processModule().checksum(), redirectModule().checksum())
 	for _, m := range testedModules() {
 		fmt.Fprint(hash, m.checksum())
 	}
@@ -70,7 +71,7 @@ func SelfTest(ctx context.Context, evaluate Evaluator, series topology.Series) (
 		return m.features[0] == topology.FeatureBackup && !series.HasBackups()
 	})
 	call := Call{module: module{"warren_self_test", selfTestSource}, function: "run"}
-	call.dependencies = []module{processModule()}
+	call.dependencies = []module{processModule(), redirectModule()}
 	var names []string
 	for _, m := range tested {
 		call.dependencies = append(call.dependencies, m.module)

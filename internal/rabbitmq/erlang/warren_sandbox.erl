@@ -54,35 +54,7 @@ install() ->
         timer:sleep(infinity)
     end),
     receive table_created -> ok end,
-    lists:foreach(fun({Module, Calls}) -> redirect(Module, Calls) end, ?REDIRECTED).
-
-%% redirect loads a module with an import table in which the given calls go to this module.
-redirect(Module, Calls) ->
-    {Module, Beam, File} = code:get_object_code(Module),
-    {ok, Module, Chunks} = beam_lib:all_chunks(Beam),
-    {ok, {Module, [{indexed_imports, Imports}]}} = beam_lib:chunks(Beam, [indexed_imports]),
-    Missing = Calls -- [{M, F, A} || {_, M, F, A} <- Imports],
-    Missing =:= [] orelse error({Module, does_not_call, Missing}),
-    #{"AtU8" := Atoms, "ImpT" := <<Count:32, Entries/binary>>} = maps:from_list(Chunks),
-    {Atom, NewAtoms} = append_atom(Atoms, atom_to_binary(?MODULE)),
-    Chosen = [Index || {Index, M, F, A} <- Imports, lists:member({M, F, A}, Calls)],
-    NewEntries = [
-        case lists:member(Index, Chosen) of
-            true -> <<Atom:32, Function/binary>>;
-            false -> Entry
-        end
-     || {Index, <<_:32, Function/binary>> = Entry} <- lists:enumerate([E || <<E:12/binary>> <= Entries])
-    ],
-    Changed = #{"AtU8" => NewAtoms, "ImpT" => iolist_to_binary([<<Count:32>>, NewEntries])},
-    {ok, NewBeam} = beam_lib:build_module([{Name, maps:get(Name, Changed, Data)} || {Name, Data} <- Chunks]),
-    {module, Module} = code:load_binary(Module, File, NewBeam).
-
-%% append_atom adds an atom of less than 16 bytes to an atom table, and returns its index and the new table.
-%% Since OTP 28, the number of atoms is stored as a negative number, and their lengths are tagged.
-append_atom(<<Count:32/signed, Atoms/binary>>, Name) when Count < 0 ->
-    {1 - Count, <<(Count - 1):32/signed, Atoms/binary, (byte_size(Name)):4, 0:4, Name/binary>>};
-append_atom(<<Count:32, Atoms/binary>>, Name) ->
-    {Count + 1, <<(Count + 1):32, Atoms/binary, (byte_size(Name)), Name/binary>>}.
+    lists:foreach(fun({Module, Calls}) -> warren_redirect:load(Module, Calls, ?MODULE) end, ?REDIRECTED).
 
 %% set_clock sets the frozen clock of a queue's process, in milliseconds since 1970.
 set_clock(Pid, Time) ->

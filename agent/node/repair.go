@@ -81,8 +81,8 @@ func (p problem) confirmed() bool {
 	return p.Sightings >= requiredSightings[p.Kind]
 }
 
-// lacksData reports whether a boot could turn the problem's replica into an empty voter. That only makes
-// restarts more careful, so it needs no more evidence than a stopped replica does.
+// lacksData reports whether the problem is a replica that has lost its data. That needs no more evidence than
+// a stopped replica does, even if the rebuild is postponed.
 func (p problem) lacksData() bool { return p.NoData && p.Sightings >= requiredSightings[p.Kind] }
 
 // restartsByRa returns how often Ra itself has restarted a replica that crashes while it reads its log.

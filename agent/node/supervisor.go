@@ -14,7 +14,6 @@ import (
 	"warren/internal/atomicfile"
 	"warren/internal/observe"
 	"warren/internal/peer"
-	"warren/internal/plan"
 	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 	"warren/topology"
@@ -28,8 +27,6 @@ const (
 	// recheckInterval is the additional pause after a restart of the node has turned out to be unsafe or
 	// unnecessary. Finding that out takes a second of CPU time.
 	recheckInterval = 20 * time.Second
-	// observeTimeout limits the observation of the cluster before a restart. A node that hangs slows it down.
-	observeTimeout = 2 * time.Minute
 	// brokenShutdownTimeout is how long a node without its Raft system may take to shut down before it is
 	// killed. Its connections wait for queues that no longer exist.
 	brokenShutdownTimeout = 20 * time.Second
@@ -157,27 +154,11 @@ func (s *supervisor) checkSafety(ctx context.Context, current *situation, due []
 		current.RestartError = errors.New("the Erlang VM still responds to commands")
 	case p.Kind == peer.BootStalled && !standsStill(s.healthState().Boot.last, sample):
 		current.RestartError = errors.New("the boot has made progress")
-	case !s.emptyVotersHarmless(ctx):
-		current.RestartError = errors.New("the node has no data for a replica whose queue has no leader, and a " +
-			"restart would let that replica vote. `warren up` explains how to save the queue")
 	case p.isHang():
 		current.RestartError = s.checkLoss(ctx, p, s.peerEvaluator(peers))
 	default:
 		current.RestartError = s.checkLoss(ctx, p, s.ownEvaluator())
 	}
-}
-
-// emptyVotersHarmless reports whether the node can boot although it may lack the data of some replicas. A
-// boot starts those as empty voters, so the agent follows the same rule as a deployment.
-func (s *supervisor) emptyVotersHarmless(ctx context.Context) bool {
-	if len(s.healthState().Inspection.WithoutData) == 0 {
-		return true
-	}
-	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
-	defer cancel()
-	state := observe.New(s.rabbit, statusReader{s.Agent}, s.desired.Names()).Observe(ctx)
-	harmless := plan.Condition{Predicate: plan.EmptyVotersHarmless, Node: s.desired.Self}
-	return ctx.Err() == nil && plan.NewEvaluator(state, s.desired).Holds(harmless)
 }
 
 // publishDiskError puts the result of checkDisk into the agent's status, so that a deployment follows the

@@ -77,7 +77,7 @@ func (i Impairment) AffectsAllClients() bool { return i.Limit != "" || i.Metadat
 // Unlike the list of problems, it is complete, and does not depend on warren:autoRepair.
 type Hazards struct {
 	// WithoutData lists the quorum queues that have a member on the node, for which the node had no data
-	// when it last inspected them. A boot turns each of these members into an empty voter.
+	// when it last inspected them. These members stay stopped until they are rebuilt.
 	WithoutData []Queue `json:"withoutData,omitempty"`
 	// CrashLooping lists the quorum queues whose replica keeps crashing while it reads its log.
 	CrashLooping []Queue `json:"crashLooping,omitempty"`

@@ -478,9 +478,7 @@ func (r Refusal) salvageAdvice() string {
 			salvageCommands = append(salvageCommands, r.toolOn(r.CommandNode, "rabbitmq-streams", "delete_replica",
 				"--vhost", q.VHost, "--", q.Name, string(r.firstNode())))
 		default:
-			salvageCommands = append(salvageCommands, r.commandOn(r.Survivors[i].Node, "eval", fmt.Sprintf(
-				"rabbit_quorum_queue:force_shrink_member_to_current_member(%s, %s).", erlangBinary(q.VHost),
-				erlangBinary(q.Name))))
+			salvageCommands = append(salvageCommands, r.commandOn(r.Survivors[i].Node, "eval", ContinueAlone(q)))
 		}
 	}
 	var steps []string
@@ -494,6 +492,12 @@ func (r Refusal) salvageAdvice() string {
 			"messages:"+unsalvageable.deleteCommands())
 	}
 	return strings.Join(steps, "\nand ")
+}
+
+// ContinueAlone returns the Erlang expression that makes a node's replica of a quorum queue its only replica.
+func ContinueAlone(q QueueID) string {
+	return fmt.Sprintf("rabbit_quorum_queue:force_shrink_member_to_current_member(%s, %s).",
+		erlangBinary(q.VHost), erlangBinary(q.Name))
 }
 
 // erlangBinary formats a name as an Erlang binary. A name with special characters is written as a list of

@@ -148,7 +148,7 @@ func (e *Examination) restartStoppedCommands(n NodeStatus) []string {
 func (e *Examination) restartVHostCommands(n NodeStatus, vhost string) []string {
 	deploy := []string{
 		"# Resolve what the agent or the log reports. A deployment then rebuilds the replicas that have no",
-		"# data, and starts the virtual host. Do not start it with rabbitmqctl, which can lose messages:",
+		"# data, and starts the virtual host:",
 		dockerLogs(n.Container), e.upCommand(),
 	}
 	if p, _ := n.agentProblem(peer.VHostStopped, plan.QueueID{VHost: vhost}); isObstructed(p) {
@@ -184,10 +184,10 @@ func (e *Examination) restartAsLastResort(n NodeStatus) []string {
 	}
 	// The shutdown of such a node hangs too, and Docker would wait for three minutes.
 	restart := e.withEngineOptions([]string{shellCommand("docker", "restart", n.Container, "-t", "30")})[0]
-	return append(fix, e.unlessEmptyVoter(n,
+	return append(fix,
 		"# `warren stop` cannot check a node in this state, so messages over a classic queue's length limit",
 		"# are lost too. Restart only one node, wait until it has booted, and run the doctor again:",
-		"#   "+restart)...)
+		"#   "+restart)
 }
 
 // stopAndStartCommand returns the command line that restarts a node with the checks of `warren stop`.
@@ -203,26 +203,9 @@ func (e *Examination) stopAndStartCommand(n NodeStatus) string {
 // deployToStartCommands returns the steps that start the replicas of a node that is out of service.
 func (e *Examination) deployToStartCommands(n NodeStatus) []string {
 	return []string{
-		"# A deployment puts the node back into service. Unlike RabbitMQ's own commands, it first",
-		"# checks that no replica without data can erase messages. If you cannot deploy, this restart",
-		"# makes the same check:",
+		"# A deployment puts the node back into service. If you cannot deploy, restart the node:",
 		"#   " + e.stopAndStartCommand(n),
 		e.upCommand(),
-	}
-}
-
-// unlessEmptyVoter returns steps that restart a node with Docker, for a situation in which no command of
-// Warren can do so. Docker checks nothing, so a warning replaces the steps if the planner would not let the
-// node boot.
-func (e *Examination) unlessEmptyVoter(n NodeStatus, steps ...string) []string {
-	harmless := plan.Condition{Predicate: plan.EmptyVotersHarmless, Node: plan.NodeName(n.NodeName)}
-	if plan.NewEvaluator(e.Status.state, e.desired()).Holds(harmless) {
-		return steps
-	}
-	return []string{
-		doNotRestart(n, "it has no data for a replica whose queue has no leader"),
-		"# After a restart, that replica's vote could erase messages. See",
-		"# docs/troubleshooting.md#a-node-cannot-be-restarted-safely",
 	}
 }
 
@@ -241,6 +224,9 @@ func (s *Status) stoppedReplicaNodes(q *plan.Queue) []NodeStatus {
 
 // restartReplicasCommands returns the steps that bring back a queue's replicas, the least disruptive first.
 func (e *Examination) restartReplicasCommands(q *plan.Queue) []string {
+	if fix := e.lostReplicaCommands(q); fix != nil {
+		return fix
+	}
 	nodes := e.Status.stoppedReplicaNodes(q)
 	if len(nodes) == 0 {
 		return []string{

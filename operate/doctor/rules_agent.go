@@ -107,10 +107,12 @@ func explainStuckNode(e *Examination, n NodeStatus) (string, []string) {
 			}
 		}
 	}
-	return explanation, append([]string{dockerLogs(n.Container)}, e.unlessEmptyVoter(n,
+	return explanation, []string{
+		dockerLogs(n.Container),
 		"# Start any other nodes that are down. If the agent does not restart this node, do so yourself. Its",
 		"# classic queues lose their transient messages, and any messages over their length limit:",
-		shellCommand("docker", "restart", "-t", "10", n.Container))...)
+		shellCommand("docker", "restart", "-t", "10", n.Container),
+	}
 }
 
 // lackedResource returns the limit at which the node leaves new clients waiting, if it has reached one. The

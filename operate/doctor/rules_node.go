@@ -391,12 +391,13 @@ func explainPartition(e *Examination, n NodeStatus) (string, []string) {
 		explanation := "The network between the nodes was cut, and both sides kept running (split brain). Their " +
 			"state has diverged, so one side must discard its changes. With cluster_partition_handling = autoheal " +
 			"or pause_minority, RabbitMQ does this automatically within a minute."
-		return explanation, e.unlessEmptyVoter(n,
-			"# If the partition persists, choose which side to discard. A restarted node adopts the other "+
+		return explanation, []string{
+			"# If the partition persists, choose which side to discard. A restarted node adopts the other " +
 				"side's state.",
 			fmt.Sprintf("# Declarations and classic queue messages from the side of %s during the partition are "+
 				"lost:", n.Name),
-			shellCommand("docker", "restart", n.Container))
+			shellCommand("docker", "restart", n.Container),
+		}
 	}
 	return monitoring.RunbookNetworkPartition,
 		[]string{shellCommand("docker", "network", "inspect", e.Network),
@@ -411,11 +412,11 @@ var uniformityRules = []rule[NodeStatus]{
 			_, differs := s.compareWithPeers(n, func(n NodeStatus) string { return n.CookieDigest })
 			return reportIf(differs, "its Erlang cookie differs from the cookie of the other nodes")
 		},
-		explain: func(e *Examination, n NodeStatus) (string, []string) {
+		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "The node's Erlang cookie differs from the stack's. The other nodes reject its " +
 				"connections, either now or after its next restart, and log 'Invalid challenge reply'. Restarting the " +
 				"container restores the stack's cookie."
-			return explanation, e.restoreCookieCommands(n)
+			return explanation, restoreCookieCommands(n)
 		},
 	},
 	{
@@ -440,10 +441,10 @@ var uniformityRules = []rule[NodeStatus]{
 			return reportIf(n.State == stateRunning && n.CookieDigest == "" && !n.probeFailed,
 				"its Erlang cookie cannot be read")
 		},
-		explain: func(e *Examination, n NodeStatus) (string, []string) {
+		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			explanation := "Without its Erlang cookie, the node cannot connect to its peers and rabbitmqctl cannot " +
 				"connect to the node. Restarting the container writes the cookie again."
-			return explanation, e.restoreCookieCommands(n)
+			return explanation, restoreCookieCommands(n)
 		},
 	},
 	{
@@ -531,8 +532,9 @@ func (s *Status) nodeNames(keep func(NodeStatus) bool) []string {
 
 // restoreCookieCommands returns the steps to restart a node that lacks the stack's Erlang cookie. Without the
 // cookie, `warren stop` cannot check the node.
-func (e *Examination) restoreCookieCommands(n NodeStatus) []string {
-	return e.unlessEmptyVoter(n,
+func restoreCookieCommands(n NodeStatus) []string {
+	return []string{
 		"# Restart one node at a time. `warren status` shows when the node is back.",
-		shellCommand("docker", "restart", n.Container))
+		shellCommand("docker", "restart", n.Container),
+	}
 }

@@ -274,23 +274,28 @@ func TestUnsafeRestartIsNeverSuggested(t *testing.T) {
 	}
 }
 
-// Whatever else is wrong, the advice must not let a replica without data vote in a queue that has no leader.
-func TestNoAdviceStartsAnEmptyVoter(t *testing.T) {
-	const unguarded = `upgrade revive|start_app|restart_vhost|docker (re)?start .*rabbit2`
-	for _, test := range diagnosisTests() {
+func TestAQueueThatWaitsForALostReplicaHasAWayOut(t *testing.T) {
+	for _, dataIsLost := range []bool{true, false} {
 		e := healthyExamination()
-		test.mutate(&e)
-		node := &e.Status.Nodes[1]
-		report := node.agentReport()
-		report.Hazards.WithoutData = []peer.Queue{{VHost: "/", Name: "endangered"}}
-		node.Agent = &peer.Status{Node: &report}
+		for i := 1; i < len(e.Status.Nodes) && dataIsLost; i++ {
+			report := e.Status.Nodes[i].agentReport()
+			report.Hazards.WithoutData = []peer.Queue{{VHost: "/", Name: "waiting"}}
+			e.Status.Nodes[i].Agent = &peer.Status{Node: &report}
+		}
 		members := []string{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"}
 		e.Status.Queues = append(e.Status.Queues, queue{
-			VHost: "/", Name: "endangered", Type: "quorum", GroupSize: 3,
-			Members: members, Online: members[:1],
+			VHost: "/", Name: "waiting", Type: "quorum", GroupSize: 3, Members: members, Online: members[:1],
 		})
+
+		var fixes []string
 		for _, d := range e.diagnose() {
-			assert.NotRegexp(t, unguarded, strings.Join(d.Fix, "\n"), "%s: %s", test.name, d.Name)
+			fixes = append(fixes, d.Fix...)
+		}
+
+		if advice := strings.Join(fixes, "\n"); dataIsLost {
+			assert.Regexp(t, `#   docker exec \S*rabbit1 rabbitmqctl eval .*force_shrink`, advice)
+		} else {
+			assert.NotContains(t, advice, "force_shrink")
 		}
 	}
 }

@@ -25,9 +25,8 @@ const (
 
 // Queue describes a queue to declare.
 //
-// Since RabbitMQ 4.0, a quorum queue discards a message that has failed more than 20 times, which takes a
-// minute or two. To keep such messages, set a dead-letter exchange in Arguments, as shown in the example
-// for [Client], or set "x-delivery-limit" to -1.
+// A [Consumer] retries a failing message indefinitely. To set such messages aside instead, give the queue a
+// dead-letter exchange in Arguments, as shown in the example for [Client].
 type Queue struct {
 	// Name is required. Server-named queues are not supported.
 	Name string

@@ -17,6 +17,8 @@ import (
 type job struct {
 	sub      *subscription
 	delivery amqp.Delivery
+	pool     *handlerPool
+	isRetry  bool // whether the consumer has kept the message after a failure; see retryUncounted
 }
 
 // handlerPool runs a fixed number of workers. It outlives individual subscriptions, so that a slow handler
@@ -73,13 +75,15 @@ func (p *handlerPool) stop(timeout time.Duration) error {
 // process handles one delivery, and then acknowledges or rejects it.
 func (c *Consumer) process(ctx context.Context, j job) {
 	d := &j.delivery
-	c.counters.delivered.Add(1)
-	if d.Redelivered {
-		c.counters.redelivered.Add(1)
+	if !j.isRetry {
+		c.counters.delivered.Add(1)
+		if d.Redelivered {
+			c.counters.redelivered.Add(1)
+		}
 	}
 	// c.dedup is nil unless the consumer skips duplicates, which it recognizes by their message IDs.
 	if c.dedup == nil || d.MessageId == "" {
-		c.settle(j, d, c.runHandler(ctx, j, d))
+		c.settle(ctx, j, d, c.runHandler(ctx, j, d))
 		return
 	}
 	isNew, err := c.dedup.begin(ctx, d.MessageId)
@@ -91,7 +95,7 @@ func (c *Consumer) process(ctx context.Context, j job) {
 	default:
 		err := c.runHandler(ctx, j, d)
 		c.dedup.end(d.MessageId, err == nil)
-		c.settle(j, d, err)
+		c.settle(ctx, j, d, err)
 	}
 }
 
@@ -147,7 +151,7 @@ func (c *Consumer) invoke(ctx context.Context, delivery *amqp.Delivery) (err err
 // settle acknowledges a message if its handler succeeded, and rejects it otherwise. It uses basic.reject
 // rather than basic.nack. Since RabbitMQ 4.3, only a reject counts against the delivery limit, and a nack
 // means that the message was not attempted. In earlier versions, both counted.
-func (c *Consumer) settle(j job, d *amqp.Delivery, err error) {
+func (c *Consumer) settle(ctx context.Context, j job, d *amqp.Delivery, err error) {
 	switch {
 	case err == nil:
 		c.counters.handled.Add(1)
@@ -165,6 +169,10 @@ func (c *Consumer) settle(j job, d *amqp.Delivery, err error) {
 		c.counters.failed.Add(1)
 		failures := c.failures.add(d)
 		delay := c.cfg.retryBackoff.equalJitter(failures - 1)
+		if c.needsProtection(ctx, j.sub, d) {
+			c.retryUncounted(j, delay)
+			return
+		}
 		if c.cfg.retryByQueue && supportsDelayedRetry(j.sub.Conn.Property("version")) {
 			delay = 0 // The queue delays the redelivery itself.
 		}
@@ -178,11 +186,14 @@ func (c *Consumer) settle(j job, d *amqp.Delivery, err error) {
 // supportsDelayedRetry reports whether quorum queues support delayed retry in the given RabbitMQ version,
 // such as "4.3.1". If the version is unknown, it trusts the application's configuration and returns true.
 func supportsDelayedRetry(version string) bool {
-	var major, minor int
-	if n, _ := fmt.Sscanf(version, "%d.%d", &major, &minor); n < 2 {
-		return true
-	}
-	return major > 4 || major == 4 && minor >= 3
+	major, minor, known := parseVersion(version)
+	return !known || major > 4 || major == 4 && minor >= 3
+}
+
+// parseVersion returns the release series of a RabbitMQ version, such as "4.3.1".
+func parseVersion(version string) (major, minor int, known bool) {
+	n, _ := fmt.Sscanf(version, "%d.%d", &major, &minor)
+	return major, minor, n == 2
 }
 
 // finish records that a message has been acknowledged or dead-lettered. err is the result of sending the

@@ -20,6 +20,7 @@ type consumerConfig struct {
 	probeIdle       time.Duration // the idle time before the queue is checked; see WithProbe
 	retryBackoff    backoff       // the delay before a failed message is requeued
 	retryByQueue    bool          // whether the queue delays failed messages instead of the consumer
+	limitByQueue    bool          // whether every failure counts against the queue's delivery limit
 	handleHook      HandleHook    // may be nil
 
 	tag             string // if empty, a tag is generated for each subscription
@@ -158,8 +159,8 @@ func WithProbe(idle time.Duration) ConsumerOption {
 // A quorum queue counts the failures of a message across all consumers. For other queue types, the consumer
 // counts the failures of a limited number of messages itself.
 //
-// The defaults are 100 ms and 10 s. With these values, a message takes more than a minute to reach the
-// default delivery limit of quorum queues, which is 20.
+// The defaults are 100 ms and 10 s. With these values, a message takes more than a minute to reach a
+// delivery limit of 20.
 func WithRetryBackoff(base, ceiling time.Duration) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.retryBackoff = backoff{base: base, ceiling: ceiling} })
 }
@@ -173,6 +174,17 @@ func WithRetryBackoff(base, ceiling time.Duration) ConsumerOption {
 // messages itself, as described for [WithRetryBackoff].
 func WithRetryByQueue() ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.retryByQueue = true })
+}
+
+// WithLimitByQueue makes every failure of a handler count against the queue's delivery limit, even if the
+// queue may then drop the message.
+//
+// You only need this option on RabbitMQ 4.0 or later that was not deployed by Warren, and only if the
+// consumer cannot see that the queue has a dead-letter exchange or a delivery limit above 10. That is the
+// case if they come from a policy, or if the user lacks the configure permission for the queue. Without the
+// option, the consumer retries the messages of such a queue indefinitely. See [Handler].
+func WithLimitByQueue() ConsumerOption {
+	return consumerOption(func(c *consumerConfig) { c.limitByQueue = true })
 }
 
 // WithConsumerTag sets the consumer tag. By default, each subscription gets a new tag that consists of the

@@ -43,6 +43,10 @@ type subscription struct {
 	steadyFlow   atomic.Bool         // see beginDelivery; each probe resets it
 	acksLost     atomic.Int64        // handled messages that could not be acknowledged
 
+	limitMu     sync.Mutex // held while the queue's arguments are read; see Consumer.needsProtection
+	limitKnown  bool       // whether the broker has answered the request for the arguments
+	limitStated bool       // whether they contain a delivery limit or a dead-letter exchange
+
 	mu        sync.Mutex
 	retries   map[*time.Timer]func() // failed messages that are waiting to be requeued
 	flushed   bool                   // whether flushRetries has been called

@@ -298,7 +298,7 @@ func (c *Consumer) dispatch(sub *subscription, d amqp.Delivery, pool *handlerPoo
 	}
 	if sub.runCtx.Err() == nil {
 		select {
-		case pool.jobs <- job{sub, d}:
+		case pool.jobs <- job{sub: sub, delivery: d, pool: pool}:
 			return
 		case <-sub.Done():
 			return

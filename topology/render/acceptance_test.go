@@ -215,7 +215,8 @@ func wantEffectiveSettings(c *topology.Cluster) string {
 	if c.Series.LimitsChannelsPerNode() {
 		channels = strconv.Itoa(c.ChannelMax())
 	}
-	return fmt.Sprintf(`{%d,%s,{ok,%d},%s,%v,{ok,<<"balanced">>},true,{ok,[{node,<<"%s">>}]},`+
+	return fmt.Sprintf(`{%d,%s,{ok,%d},%s,%v,{ok,<<"balanced">>},true,`+
+		`{ok,[{node,<<"%s">>},{delivery_limits,<<"explicit">>}]},`+
 		`[<<"%s">>,<<"%s">>],ok,ok,%t,true,%d,%d,%s,{ok,channel_reserve},true,true}`,
 		ticktime, options, c.HeartbeatSeconds, connections, c.MemoryHighWatermark, c.Nodes[0].NodeName(),
 		c.Username, topology.AgentUsername, render.DetectionOf(c).PromptElection,

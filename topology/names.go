@@ -41,6 +41,8 @@ const (
 	// MinoritySuffix marks the server entries in haproxy.cfg that have HAProxy's "backup" option. HAProxy uses
 	// them while no node is part of a majority.
 	MinoritySuffix = "-minority"
+	// TakeoverPrefix marks the backends in haproxy.cfg that only close connections, and route no clients.
+	TakeoverPrefix = "takeover_"
 	// ConfigSuffix marks the job and the volume that deliver HAProxy's configuration.
 	ConfigSuffix = "-config"
 	// TLSSuffix marks the volume that contains a node's certificate.

@@ -107,6 +107,9 @@ const (
 	// AgentCheckPath is served by a node's agent on AgentPort. It returns a line for HAProxy's agent check
 	// that states whether the node accepts clients.
 	AgentCheckPath = "/verdict"
+	// TakeoverPath is served by a node's agent on AgentPort. It returns status 200 if the node can take over the
+	// clients of any failed node, 504 if RabbitMQ does not respond, and 503 otherwise.
+	TakeoverPath = "/takeover"
 )
 
 // InspectionPath is the file in which a node reports its problems to its agent. It is in memory, so that it

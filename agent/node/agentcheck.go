@@ -113,3 +113,20 @@ func (h *agentCheckHandler) countUninformed(now time.Time) int {
 	}
 	return count
 }
+
+// serveTakeover tells a load balancer whether the clients of a failed node would be better off on this node.
+func (a *Agent) serveTakeover(w http.ResponseWriter, _ *http.Request) {
+	w.WriteHeader(takeoverStatus(a.healthState()))
+}
+
+// takeoverStatus returns the status with which to respond to [topology.TakeoverPath].
+func takeoverStatus(s healthState) int {
+	switch {
+	case s.ProbeFailed:
+		return http.StatusGatewayTimeout
+	case s.canTakeOver():
+		return http.StatusOK
+	default:
+		return http.StatusServiceUnavailable
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"net/http/httptest"
 	"testing"
 	"time"
@@ -44,6 +45,31 @@ func TestAgentCheckResponses(t *testing.T) {
 	} {
 		result = c.readiness
 		assert.Equal(t, c.answer, sendAgentCheck(t, address))
+	}
+}
+
+// A node stops offering to take over at the first sign of a problem, before it is marked as down itself.
+func TestTakeoverStatus(t *testing.T) {
+	const yes, no, silent = http.StatusOK, http.StatusServiceUnavailable, http.StatusGatewayTimeout
+	for name, c := range map[string]struct {
+		change func(*healthState)
+		want   int
+	}{
+		"healthy":                   {func(*healthState) {}, yes},
+		"one member is missing":     {func(s *healthState) { s.Pulse.Present = 2 }, yes},
+		"a late pulse":              {func(s *healthState) { s.Silence = 2 * time.Second }, yes},
+		"no pulse yet":              {func(s *healthState) { s.Pulse = nil }, no},
+		"RabbitMQ is stopped":       {func(s *healthState) { s.Pulse.Members, s.Pulse.Present = 0, 0 }, no},
+		"one pulse from a minority": {func(s *healthState) { s.Pulse.Present = 1 }, no},
+		"Raft has just stopped":     {func(s *healthState) { s.Pulse.StoppedRaftSystems = []string{"x"} }, no},
+		"stopping":                  {func(s *healthState) { s.Stopping = true }, no},
+		"drained":                   {func(s *healthState) { s.Pulse.Draining = true }, no},
+		"half of the timeout":       {func(s *healthState) { s.Silence = 3 * time.Second }, no},
+		"a failed probe":            {func(s *healthState) { s.Silence, s.ProbeFailed = 4*time.Second, true }, silent},
+	} {
+		state := healthy()
+		c.change(&state)
+		assert.Equal(t, c.want, takeoverStatus(state), name)
 	}
 }
 

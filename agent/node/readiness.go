@@ -23,7 +23,8 @@ const (
 	stateReady readinessState = "serves"
 	// stateDrain means that the node keeps its clients, but gets no new ones.
 	stateDrain readinessState = "drains"
-	// stateDown means that the node cannot serve even its existing clients, so their connections are closed.
+	// stateDown means that the node cannot serve even its existing clients. Their connections are closed as
+	// soon as another node can take over.
 	stateDown readinessState = "fails"
 )
 
@@ -100,6 +101,19 @@ func (s healthState) queuesStopped() bool { return s.RaftStoppedFor >= raftStopp
 // serving reports whether the node is known to be in service, although it may be impaired.
 func (s healthState) serving() bool {
 	return s.Inspection.State == appRunning && !s.Inspection.Expired && ownReadiness(s).State == stateReady
+}
+
+// canTakeOver reports whether the node is known to be a better place for clients than a node that is down.
+//
+// A node is only marked as down once a problem has lasted for a while, but it cannot take over from the first
+// sign of that problem. If all nodes fail together, none of them therefore takes over from the first.
+func (s healthState) canTakeOver() bool {
+	if s.Pulse == nil || s.Silence > s.Pulse.timeout()/2 {
+		return false
+	}
+	hasMajority := s.Pulse.Members > 0 && !s.Pulse.inMinority()
+	return hasMajority && len(s.Pulse.StoppedRaftSystems) == 0 &&
+		!s.Inspection.impairment().AffectsAllClients() && readinessOf(s).State == stateReady
 }
 
 // readinessOf decides whether a node should get clients.

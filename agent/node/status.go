@@ -198,6 +198,7 @@ func (a *Agent) handler() http.Handler {
 	// memory.
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true}))
 	mux.Handle("GET "+topology.AgentCheckPath, a.agentCheck)
+	mux.HandleFunc("GET "+topology.TakeoverPath, a.serveTakeover)
 	mux.HandleFunc("GET "+topology.AlivePath, func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 	})

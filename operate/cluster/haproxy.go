@@ -131,7 +131,7 @@ func (c *Cluster) statsURL(balancer topology.LoadBalancerOutput) (string, error)
 }
 
 // parseServers parses HAProxy's CSV statistics (see section 9.1 of the HAProxy management guide). It skips
-// the rows that do not describe a server.
+// the rows that do not describe a server, and the backends that have no influence on where clients go.
 func parseServers(r io.Reader) ([]Server, error) {
 	reader := csv.NewReader(r)
 	reader.LazyQuotes = true // Check descriptions are free text.
@@ -160,6 +160,9 @@ func parseServers(r io.Reader) ([]Server, error) {
 			return nil, fmt.Errorf("reading a CSV row: %w", err)
 		}
 		if record[column["type"]] != typeServer {
+			continue
+		}
+		if strings.HasPrefix(record[column["pxname"]], topology.TakeoverPrefix) {
 			continue
 		}
 		server := Server{

@@ -19,6 +19,7 @@ amqp,rabbit2,0,4,DOWN 1/2,L4CON,2,tcp,Connection refused,,
 amqp,rabbit3,0,1,DOWN (agent),L7OK,2,tcp,,via agent : down (no majority),
 amqp,rabbit1-minority,0,0,no check,,2,tcp,,,
 amqp,BACKEND,3,9,UP,,1,tcp,,,
+takeover_serving,rabbit1,0,0,DOWN,L7RSP,2,tcp,,,
 management,rabbit1,0,2,UP 1/2,* L7OK,2,http,,,
 `
 
@@ -26,7 +27,8 @@ func TestServersAreReadFromStatistics(t *testing.T) {
 	servers, err := parseServers(strings.NewReader(statisticsCSV))
 	require.NoError(t, err)
 	// The fields are the proxy, mode, server name, status, health check result, agent response, open sessions
-	// and total sessions. The FRONTEND and BACKEND rows are not servers.
+	// and total sessions. The FRONTEND and BACKEND rows are not servers, and a takeover backend routes no
+	// clients.
 	assert.Equal(t, []Server{
 		{"amqp", "tcp", "rabbit1", "UP", "L7OK", "", 3, 5},
 		{"amqp", "tcp", "rabbit2", "DOWN 1/2", "L4CON", "", 0, 4},

@@ -292,7 +292,7 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	leaderURL := outputs.AMQPURLs[0]
 	queue := declareQueue(t, leaderURL, map[string]any{
 		"x-queue-leader-locator": "client-local",
-		// A low limit makes repeated subscriptions drop messages quickly. With the default of 20, the outage
+		// A low limit makes repeated subscriptions drop messages quickly. With a limit of 20, the outage
 		// would have to be longer.
 		"x-delivery-limit": 2 * consumers,
 	})
@@ -333,7 +333,7 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 //cluster:long
 func TestOutageWithManyConsumersDropsNothing(t *testing.T) {
 	// A message fails once with its subscription, and once with a probe. The rest is a margin.
-	const lowLimit, defaultLimit = 4, 20
+	const lowLimit = 4
 	outputs := readOutputs(t)
 	leaderURL := outputs.AMQPURLs[0]
 	t.Run("the connections stay open", func(t *testing.T) {
@@ -346,10 +346,9 @@ func TestOutageWithManyConsumersDropsNothing(t *testing.T) {
 		proxyURL := changeURI(t, leaderURL, func(u *url.URL) { u.Host = proxy.address() })
 		consumeThroughAnOutage(t, proxyURL, lowLimit, func() { proxy.closeConnections() })
 	})
-	// Here, the consumers on the killed nodes cost deliveries too, and the load balancer closes all connections
-	// once more when the majority returns.
+	// Here, two thirds of the consumers are connected to the nodes that are killed.
 	t.Run("through the load balancer", func(t *testing.T) {
-		consumeThroughAnOutage(t, outputs.AMQPURL, defaultLimit, func() {})
+		consumeThroughAnOutage(t, outputs.AMQPURL, lowLimit, func() {})
 	})
 }
 

@@ -203,8 +203,9 @@ func balancerPanels() []Panel {
 		{
 			Title: "Sessions",
 			Help:  "The number of client connections that the load balancers have routed to each node.", Unit: Count,
-			Queries: []Query{{`sum by (server) (haproxy_server_current_sessions` +
-				`{job="haproxy",proxy=~"amqps?",server!~".*-minority"})`, "{{server}}"}},
+			// Connections to a node's backup entry stay open when the majority returns, so they count for the node.
+			Queries: []Query{{`sum by (node) (label_replace(haproxy_server_current_sessions` + clientProxySelector +
+				`, "node", "$1", "server", "(.*?)(-minority)?"))`, "{{node}}"}},
 		},
 		{
 			Title: "Active backend servers", Help: "If no server is in use, publishers receive no confirms.",

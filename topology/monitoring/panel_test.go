@@ -75,7 +75,7 @@ func TestPanelsCountAllClients(t *testing.T) {
 	// The two load balancers have four client proxies in total, which gives 4 × 3 sessions, 2 connections per
 	// second for each load balancer, and 4 × 100 bytes per second.
 	want := map[string][]sample{
-		"Sessions":        {{`{server="rabbit1"}`, 12}},
+		"Sessions":        {{`{node="rabbit1"}`, 12}},
 		"New connections": {{`{balancer="haproxy-h1"}`, 2}, {`{balancer="haproxy-h2"}`, 2}},
 		"Traffic":         {{"{}", 400}},
 	}

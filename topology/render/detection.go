@@ -57,6 +57,10 @@ type detection struct {
 	// ConnectTimeout is how long HAProxy waits for a server to accept a connection before it tries another
 	// server.
 	ConnectTimeout time.Duration
+	// TakeoverDelay is how long a node must have been usable before HAProxy closes the connections to other
+	// nodes in its favour. It must exceed the time that HAProxy needs to notice that those nodes have recovered
+	// too. It does not delay a failover to a node that was usable all along.
+	TakeoverDelay time.Duration
 }
 
 // detections contains the values for each setting of warren:failureDetection.
@@ -94,6 +98,8 @@ var detections = map[topology.FailureDetection]detection{
 		// server has the fewest connections and HAProxy sends every reconnecting client to it. Each of these
 		// clients waits this long before HAProxy tries another server.
 		ConnectTimeout: 300 * time.Millisecond,
+		// HAProxy sees a recovery within a second. The rest allows for nodes that reconnect one after another.
+		TakeoverDelay: 5 * time.Second,
 	},
 	topology.DetectRelaxed: {
 		UserTimeout:    8 * time.Second,
@@ -105,6 +111,7 @@ var detections = map[topology.FailureDetection]detection{
 		Fall:           3,
 		Rise:           2,
 		ConnectTimeout: 5 * time.Second,
+		TakeoverDelay:  10 * time.Second,
 
 		ConsumerDisconnectedTimeout: 20 * time.Second,
 	},
@@ -116,6 +123,7 @@ var detections = map[topology.FailureDetection]detection{
 		Fall:           3,
 		Rise:           2,
 		ConnectTimeout: 5 * time.Second,
+		TakeoverDelay:  10 * time.Second,
 	},
 }
 

@@ -3,6 +3,7 @@ package render
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"warren/topology"
 )
@@ -146,6 +147,58 @@ func (d haproxyData) Relays() []relay {
 // MinorityServer returns the name of a node's second server entry in haproxy.cfg. That entry has HAProxy's
 // "backup" option, and is used while no node is part of a majority.
 func (haproxyData) MinorityServer(n topology.Node) string { return n.Name + topology.MinoritySuffix }
+
+// takeoverSocketPath is the socket of HAProxy's runtime API that its own health checks use.
+const takeoverSocketPath = "/run/haproxy-takeover.sock"
+
+// takeover is a backend whose health check closes the connections to failed nodes, provided that the checked
+// node is a better place for their clients.
+type takeover struct {
+	// Title is the comment above the backend in haproxy.cfg, and Name is the name of its section.
+	Title, Name string
+	// Expect matches the response to [topology.TakeoverPath] with which a node qualifies.
+	Expect string
+	// RoutedBy is the proxy in which the better nodes are up, and the failed nodes are down.
+	RoutedBy string
+	// Interval is the time between two checks of a node that qualifies.
+	Interval time.Duration
+}
+
+// Takeovers returns the backends that close connections. A node that serves clients is better than a node
+// that only responds, which in turn is better than a node that is dead or frozen.
+func (d haproxyData) Takeovers() []takeover {
+	return []takeover{
+		{
+			Title:  "A node that is part of a majority takes over from every node that is down.",
+			Name:   topology.TakeoverPrefix + "serving",
+			Expect: `rstring "^HTTP/1.. 200"`, RoutedBy: "amqp", Interval: d.FastInterval,
+		},
+		{
+			Title:  "Any node that responds takes over from a node that is dead or frozen.",
+			Name:   topology.TakeoverPrefix + "accepting",
+			Expect: `! rstring "^HTTP/1.. 504"`, RoutedBy: "accepting", Interval: d.CheckInterval,
+		},
+	}
+}
+
+// TakeoverRise returns the number of successful checks that span TakeoverDelay.
+func (d haproxyData) TakeoverRise() int { return int(d.TakeoverDelay / d.FastInterval) }
+
+// ShutdownCommands returns the commands of HAProxy's runtime API that close the connections to a node on
+// every client listener.
+func (d haproxyData) ShutdownCommands(n topology.Node) string {
+	proxies := []string{"amqp"}
+	for _, r := range d.Relays() {
+		proxies = append(proxies, r.Name)
+	}
+	var commands []string
+	for _, proxy := range proxies {
+		for _, server := range []string{n.Name, d.MinorityServer(n)} {
+			commands = append(commands, "shutdown sessions server "+proxy+"/"+server)
+		}
+	}
+	return strings.Join(commands, ";")
+}
 
 // haproxyQuote quotes an argument for haproxy.cfg, where no character is special between single quotes.
 func haproxyQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

@@ -2,6 +2,7 @@ package render_test
 
 import (
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -37,7 +38,7 @@ func TestHealthChecksDoNotUseTheManagementAPI(t *testing.T) {
 		assert.NotContains(t, conf, "/api/")
 		assert.NotContains(t, conf, "Authorization")
 		for _, uri := range regexp.MustCompile(`http-check send .* uri (\S+)`).FindAllStringSubmatch(conf, -1) {
-			assert.Equal(t, topology.AlivePath, uri[1])
+			assert.Contains(t, []string{topology.AlivePath, topology.TakeoverPath}, uri[1])
 		}
 	}
 }
@@ -74,12 +75,12 @@ func TestHAProxyReachesOtherHostsOverTLS(t *testing.T) {
 	// Find the server lines for the node on the second host, 192.0.2.2, and capture the port and the options
 	// of each.
 	servers := regexp.MustCompile(`(?m)^    server \S+ 192\.0\.2\.2:(\d+)(.*)$`).FindAllStringSubmatch(conf, -1)
-	require.Len(t, servers, 5, "two servers each for AMQP and management, and one for the connection probe")
+	require.Len(t, servers, 9, "two servers each for AMQP and management, and five that are only checked")
 	for _, server := range servers {
 		// 15772 and 5772 are the published TLS ports for management and AMQP.
 		if server[1] == "15772" {
 			assert.Contains(t, server[2], " verify required ca-file /var/lib/warren/ca.pem sni str(mq.example.com) ")
-		} else {
+		} else if server[1] != strconv.Itoa(topology.AgentPort) {
 			assert.Equal(t, "5772", server[1])
 		}
 	}

@@ -19,7 +19,7 @@ var templateFiles embed.FS
 
 // ports and paths contain the constants that templates refer to, as in {{port.AMQP}} and {{path.Stats}}.
 // The ports are those inside the containers. paths contains both file paths and URL paths; Alive,
-// AgentCheck, AcceptsClients and Stats are URL paths.
+// AgentCheck, Takeover, AcceptsClients and Stats are URL paths.
 var (
 	ports = map[string]int{
 		"AMQP": topology.AMQPPort, "AMQPTLS": topology.AMQPTLSPort,
@@ -38,9 +38,11 @@ var (
 		"InterNodeAuthority":  topology.InterNodeAuthorityPath,
 		"BalancerCertificate": topology.LoadBalancerCertificatePath,
 		"BalancerSocket":      topology.LoadBalancerSocketPath,
+		"TakeoverSocket":      takeoverSocketPath,
 		"KeepalivedCheck":     KeepalivedCheckPath,
 		"Alive":               topology.AlivePath,
 		"AgentCheck":          topology.AgentCheckPath,
+		"Takeover":            topology.TakeoverPath,
 		"AcceptsClients":      topology.AcceptsClientsPath,
 		"Stats":               topology.StatsPath,
 	}

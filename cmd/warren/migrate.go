@@ -135,7 +135,14 @@ reports about them. Rehearse the migration with the same applications in a test 
 Run "warren migrate plan", and then "warren migrate start --follow". While that is running, point your
 consumers at the new cluster, and then your producers. When it exits, run "warren migrate finish".
 
-No message is lost, but some may be delivered twice. You can interrupt any step and run it again.`,
+A message leaves the old cluster only after the stack has confirmed it. Some messages may be delivered
+twice, or out of order. You can interrupt any step and run it again.
+
+Messages can still be lost or left behind. They can expire or overflow while their queue waits to be
+moved, a full queue in the stack can drop them, and those that arrive after "finish" stay in the old
+cluster. The messages of streams, exclusive and auto-delete queues, and delayed-message exchanges are
+not moved. Messages that were published with AMQP 1.0 or MQTT can lose properties. Check that the old
+queues are empty before you delete that cluster. See docs/migration.md for the details.`,
 		Example: `  # 1. Review what will be migrated
   warren migrate plan --from http://admin@old.example.com:15672
 

@@ -181,7 +181,8 @@ func startProducer(t *testing.T, s *livestack.Stack) (address string, stop func(
 	require.NoError(t, err)
 	require.NoError(t, listener.Close())
 	address = listener.Addr().String()
-	producer := s.Warren("produce", "--count", "0", "--rate", "20", "--metrics", address)
+	producer := s.Warren("produce", "--queue", topology.DefaultQueue, "--count", "0", "--rate", "20",
+		"--metrics", address)
 	require.NoError(t, producer.Start())
 	eventually(t, "the application's metrics", func(ctx context.Context) error {
 		if status, _ := httpGet(ctx, "http://"+address+"/metrics", "", ""); status != 200 {

@@ -218,7 +218,7 @@ const (
 )
 
 // Names used by the sample definitions in examples/application/app.yaml and
-// examples/application/tutorial.yaml. They are also the defaults of `warren produce` and `warren consume`.
+// examples/application/tutorial.yaml. `warren produce` uses them if it is only given an exchange or a key.
 // DefaultExchange is unrelated to AMQP's nameless default exchange.
 const (
 	DefaultExchange   = "ha_exchange"

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -12,7 +11,6 @@ import (
 
 	"warren/clients"
 	"warren/internal/wait"
-	"warren/topology"
 )
 
 // consumeFlags contains the flags of `warren consume`, and implements the command.
@@ -39,11 +37,13 @@ func newConsume(opts *options) *cobra.Command {
 		Long: `Consume and acknowledge messages from a queue, until you interrupt the command or it has handled
 --count messages. The consumer reconnects automatically if its connection is lost.
 
-In a project that "warren init" created, --queue defaults to "orders". Elsewhere, it defaults to "ha_queue".
+Without --queue, the command consumes the messages of "warren produce" from the queue
+"` + testQueue + `", which it declares if necessary. With --queue, it takes the messages away from
+that queue's own consumers.
 
 Press Ctrl-C once to stop receiving and finish the messages in progress. Press it again to exit
 immediately.`,
-		Example: `  # Consume from the default queue until interrupted
+		Example: `  # Consume test messages until interrupted
   warren consume
 
   # Print the bodies of ten messages from the queue "orders", which removes them from the queue
@@ -58,8 +58,7 @@ immediately.`,
 	}
 	flags := cmd.Flags()
 	c.endpoints.register(flags)
-	flags.StringVar(&c.queue, "queue", cmp.Or(sampleQueueName(), topology.DefaultQueue),
-		"`NAME` of the queue to consume from")
+	flags.StringVar(&c.queue, "queue", testQueue, "`NAME` of the queue to consume from")
 	flags.IntVar(&c.count, "count", 0, "exit after handling `N` messages (default: no limit)")
 	flags.IntVar(&c.prefetch, "prefetch", 32, "maximum number of unacknowledged messages")
 	flags.IntVar(&c.concurrency, "concurrency", 1, "number of messages to handle concurrently")
@@ -79,6 +78,15 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	clientTLS, err := tlsConfig(outputs)
 	if err != nil {
 		return err
+	}
+
+	if c.queue == testQueue {
+		fmt.Fprintf(errOut, "Consuming test messages from %s. To use another queue, add --queue.\n", testQueue)
+		err := declareTestQueue(ctx, urls, clients.WithConnectionName("warren consume"),
+			clients.WithLogger(connectionLogger(errOut)), clients.WithTLSConfig(clientTLS))
+		if err != nil {
+			return err
+		}
 	}
 
 	ctx, stop := context.WithCancel(ctx)

@@ -114,15 +114,6 @@ func anyFlagChanged(flags *pflag.FlagSet) bool {
 	return changed
 }
 
-// sampleQueueName returns the name of the sample queue that `warren init` writes to app.yaml. It returns ""
-// outside a project created by `warren init`.
-func sampleQueueName() string {
-	if root, err := project.Find("."); err == nil && project.Read(root).IsStandalone() {
-		return "orders"
-	}
-	return ""
-}
-
 // stackFlag returns the " --stack NAME" suffix for a suggested command, or "" for the default stack.
 func stackFlag(stack string) string {
 	if stack == defaultStack() {

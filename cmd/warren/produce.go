@@ -18,14 +18,19 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"warren/clients"
 	"warren/clients/metrics"
 	"warren/internal/httpserver"
+	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/traffic"
 )
+
+// declareTimeout allows for the declaration of a quorum queue on a busy cluster.
+const declareTimeout = time.Minute
 
 // produceFlags contains the flags of `warren produce`.
 type produceFlags struct {
@@ -57,15 +62,17 @@ func (p *produceFlags) command() *cobra.Command {
 		Use:   "produce",
 		Short: "Publish test messages and report the outcomes",
 		Long: `Publish test messages, wait for the broker to confirm each one, and print a summary of the outcomes.
-In a project that "warren init" created, the messages go to the queue "orders" by default. The defaults of
---exchange and --routing-key apply there only if you pass one of those two flags.
 The producer reconnects automatically if its connection is lost.
+
+By default, the messages go to the queue "` + testQueue + `", which the command declares if necessary, and
+which "warren consume" reads. With --queue, --exchange or --routing-key, your applications can receive them.
+The defaults of --exchange and --routing-key apply only if you pass the other of those two flags.
 
 Press Ctrl-C once to stop publishing and wait for the outstanding confirms. Press it again to exit
 immediately.
 
 The exit status is 1 if any message was not confirmed.`,
-		Example: `  # Publish 100 messages to the default queue, at 10 per second
+		Example: `  # Publish 100 messages to the test queue, at 10 per second
   warren produce
 
   # Publish 1000 messages of 1 KiB to the queue "orders", as fast as possible
@@ -74,14 +81,7 @@ The exit status is 1 if any message was not confirmed.`,
   # Publish until interrupted, bypassing the load balancer
   warren produce --count 0 --rate 1000 --direct`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if !cmd.Flags().Changed("exchange") && !cmd.Flags().Changed("routing-key") {
-				// Without any destination flag, use the sample queue of `warren init`. Outside such a project, the
-				// queue stays empty, and the defaults of --exchange and --routing-key apply.
-				p.queue = cmp.Or(p.queue, sampleQueueName())
-			}
-			return p.run(cmd)
-		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return p.run(cmd) },
 	}
 	flags := cmd.Flags()
 	p.endpoints.register(flags)
@@ -107,7 +107,7 @@ The exit status is 1 if any message was not confirmed.`,
 func (p *produceFlags) run(cmd *cobra.Command) error {
 	ctx := cmd.Context()
 	out := cmd.OutOrStdout()
-	size, err := p.validate()
+	size, err := p.validate(cmd.Flags())
 	if err != nil {
 		return err
 	}
@@ -140,6 +140,17 @@ func (p *produceFlags) run(cmd *cobra.Command) error {
 		return fmt.Errorf("--metrics: %w", err)
 	}
 	defer stopServing()
+
+	if p.queue == testQueue {
+		cmd.PrintErrf("Publishing test messages to %s. To use another queue, add --queue.\n", testQueue)
+		err := wait.WithTimeout(ctx, max(p.timeout, declareTimeout), func(ctx context.Context) error {
+			return declareTestQueue(ctx, urls, clients.WithConnectionName("warren produce"),
+				clients.WithLogger(connectionLogger(cmd.ErrOrStderr())), clients.WithTLSConfig(tlsSettings))
+		})
+		if err != nil {
+			return err
+		}
+	}
 
 	producerOptions := []clients.ProducerOption{
 		clients.WithWindow(p.window), clients.WithPublishHook(collector.TimeConfirms),
@@ -196,12 +207,16 @@ func serveInBackground(ctx context.Context, address string, handler http.Handler
 }
 
 // validate checks the flags and returns the message size in bytes. It also translates --queue into AMQP's
-// nameless default exchange, with the queue's name as the routing key.
-func (p *produceFlags) validate() (size int, err error) {
+// nameless default exchange, with the queue's name as the routing key. Without any flag for the destination,
+// that queue is testQueue.
+func (p *produceFlags) validate(flags *pflag.FlagSet) (size int, err error) {
 	err = errors.Join(checkNotNegative("count", p.count), checkNotNegative("rate", p.rate),
 		checkPositive("timeout", p.timeout))
 	if err != nil {
 		return 0, err
+	}
+	if !flags.Changed("exchange") && !flags.Changed("routing-key") {
+		p.queue = cmp.Or(p.queue, testQueue)
 	}
 	if p.queue != "" {
 		p.exchange = ""

@@ -69,21 +69,24 @@ func TestProduceReportsAllInvalidFlags(t *testing.T) {
 }
 
 // targetQueue must return the queue that receives all messages, or "" if the flags do not determine one.
-// Without flags, the messages go to Warren's default queue, ha_queue.
+// Without flags, the messages go to the test queue, and never to an application.
 func TestProduceTargetQueue(t *testing.T) {
 	for _, test := range []struct {
 		args []string
 		want string
 	}{
-		{nil, "ha_queue"},
+		{nil, testQueue},
+		{[]string{"--queue", ""}, testQueue},
+		{[]string{"--exchange", "ha_exchange"}, "ha_queue"},
 		{[]string{"--queue", "orders"}, "orders"},
 		{[]string{"--exchange", "events"}, ""},
 		{[]string{"--routing-key", "elsewhere"}, ""},
 		{[]string{"--exchange", "", "--routing-key", "orders"}, "orders"},
 	} {
 		p := &produceFlags{options: &options{}}
-		require.NoError(t, p.command().ParseFlags(test.args))
-		_, err := p.validate()
+		cmd := p.command()
+		require.NoError(t, cmd.ParseFlags(test.args))
+		_, err := p.validate(cmd.Flags())
 		require.NoError(t, err)
 		require.Equal(t, test.want, p.targetQueue(), test.args)
 	}

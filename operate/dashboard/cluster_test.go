@@ -37,9 +37,11 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 	client, err := prometheus.NewClient(outputs)
 	require.NoError(t, err)
 	livetest.WaitHealthy(t, c)
-	require.NoError(t, s.Warren("consume").Start()) // Both clients are stopped when the test ends.
+	// Both clients are stopped when the test ends.
+	require.NoError(t, s.Warren("consume", "--queue", topology.DefaultQueue).Start())
 	// A count of 0 means that the producer never stops.
-	require.NoError(t, s.Warren("produce", "--count", "0", "--rate", "100").Start())
+	require.NoError(t,
+		s.Warren("produce", "--queue", topology.DefaultQueue, "--count", "0", "--rate", "100").Start())
 	page := Server{
 		Stack: monitoring.FromOutputs(outputs), Source: client,
 		Observe: func(ctx context.Context) (Diagram, error) {

@@ -124,7 +124,7 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 	u.runQuoted(guide, "warren up")
 	require.Contains(t, guide.text, "`eval \"$(warren env)\"`")
 	u.run(`eval "$(warren env)"; pulumi up --expect-no-changes`)
-	assert.Contains(t, u.run("warren consume --count 1"), "consumed 1")
+	assert.Contains(t, u.run("warren consume --queue orders --count 1"), "consumed 1")
 
 	u.setConfig("warren:protect", "false")
 	output = u.runCodeBlock(guide.breakAndDelete)

@@ -40,9 +40,12 @@ type deadLetterFunc = func(cmd *cobra.Command, queues []deadletters.Queue,
 
 func newDeadLetters(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "dead-letters (list | resend | delete)",
+		Use:   "dead-letters (list | resend | delete | load)",
 		Short: "Inspect, resend or delete dead-lettered messages",
 		Long: `Inspect dead-lettered messages, send them back to their original queues, or delete them.
+
+A message that is waiting in a delay queue, or that has returned from there to its work queue, is being
+retried. It does not count as a dead letter.
 
 Inspecting messages does not count against their delivery limit. If a command is killed, no message
 is lost, but some may be resent twice.`,
@@ -52,7 +55,8 @@ is lost, but some may be resent twice.`,
   # Send the messages that consumers of "orders" rejected back to that queue
   warren dead-letters resend --from orders --reason rejected`,
 	}
-	addSubcommands(cmd, newDeadLettersList(opts), newDeadLettersResend(opts), newDeadLettersDelete(opts))
+	addSubcommands(cmd, newDeadLettersList(opts), newDeadLettersResend(opts), newDeadLettersDelete(opts),
+		newDeadLettersLoad(opts))
 	return cmd
 }
 
@@ -117,7 +121,8 @@ func newDeadLettersDelete(opts *options) *cobra.Command {
 		Use:   "delete",
 		Short: "Delete dead-lettered messages",
 		Long: `Delete dead-lettered messages permanently. The command shows a summary of the selected messages and
-asks for confirmation first.
+asks for confirmation first. It never deletes a message that was not dead-lettered, or that is being
+retried. "warren dead-letters load" brings back the messages that --save has written.
 
 You must select the messages with at least one filter, or pass --all.`,
 		Example: `  # Delete the messages that were dead-lettered more than 30 days ago
@@ -135,6 +140,41 @@ You must select the messages with at least one filter, or pass --all.`,
 		})
 }
 
+func newDeadLettersLoad(opts *options) *cobra.Command {
+	var loader deadletters.Loader
+	cmd := &cobra.Command{
+		Use:   "load FILE",
+		Short: "Put saved messages back into the queue that they were deleted from",
+		Long: `Add the messages in a file that "warren dead-letters delete --save" has written to the queue that they
+were deleted from, or to the queue given by --queue. They keep their bodies, routing keys, properties and
+headers. No message is added unless all of them are valid and fit into the queue.
+
+If you run the command again with the same file, it skips the messages that it has already added, unless
+they have been purged or deleted since.`,
+		Example: `  # Undo a deletion
+  warren dead-letters load deleted.jsonl
+
+  # Hand the saved messages to the consumers of "orders"
+  warren dead-letters load deleted.jsonl --queue orders`,
+		Args: cobra.ExactArgs(1),
+		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, args []string) error {
+			if cmd.Flags().Changed("vhost") && loader.Queue.Name == "" {
+				return errors.New("--vhost needs --queue")
+			}
+			loader.Broker = messages.OnCluster(c)
+			defer loader.Broker.Close()
+			loader.Path, loader.Progress = args[0], progress.To(cmd.ErrOrStderr())
+			return opts.loadDeadLetters(cmd, loader)
+		}),
+	}
+	cmd.Flags().StringVar(&loader.Queue.Name, "queue", "",
+		"add the messages to the queue with this `NAME` (required if the file does not record their queue)")
+	cmd.Flags().StringVar(&loader.Queue.VHost, "vhost", topology.DefaultVirtualHost,
+		"virtual host of the queue named by --queue")
+	cmd.Flags().BoolVar(&loader.Again, "again", false, "also add the messages that an earlier run has added")
+	return cmd
+}
+
 // deadLetterCommand adds the selection flags to cmd and makes it call run. It returns cmd.
 func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cobra.Command {
 	var f deadLetterFlags
@@ -147,17 +187,14 @@ func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cob
 			return err
 		}
 		onlyCounts := name == "list" && cmd.Flag("messages").Value.String() == "false"
-		queueNames, err := deadletters.Choose(cmd.Context(), c, f.queue, cmd.Flags().Changed("vhost"), onlyCounts)
-		if err != nil {
-			return err
+		choice := deadletters.Choice{
+			Queue: f.queue, OnlyVHost: cmd.Flags().Changed("vhost"), AllowSeveral: onlyCounts,
 		}
-
 		broker := messages.OnCluster(c)
 		defer broker.Close()
-		progressReporter := progress.To(cmd.ErrOrStderr())
-		var queues []deadletters.Queue
-		for _, queueName := range queueNames {
-			queues = append(queues, deadletters.Queue{Broker: broker, Name: queueName, Progress: progressReporter})
+		queues, err := deadletters.Choose(cmd.Context(), c, broker, choice, progress.To(cmd.ErrOrStderr()))
+		if err != nil {
+			return err
 		}
 		return run(cmd, queues, selection)
 	})
@@ -312,13 +349,19 @@ func (o *options) resendDeadLetters(
 		return err
 	}
 	printErr := o.printMessageCount(cmd, result, "Resent", result.Moved)
-	problems := []error{err, printErr}
-	for _, reason := range slices.Sorted(maps.Keys(result.Kept)) {
-		problems = append(problems, fmt.Errorf("%s still contains %s: %s", q.Name.Name,
-			english.Plural(result.Kept[reason], "message"), reason))
-	}
+	problems := []error{err, printErr, keptError(q.Name.Name, result)}
 	if len(result.Kept) > 0 && to == "" {
-		problems = append(problems, errors.New("to send messages to a queue of your choice, add --to QUEUE"))
+		problems = append(problems, errors.New("to send messages to a queue of your choice, add --queue and --to"))
+	}
+	return errors.Join(problems...)
+}
+
+// keptError describes the messages that are still in a queue or file. It returns nil if there are none.
+func keptError(place string, result messages.Result) error {
+	var problems []error
+	for _, reason := range slices.Sorted(maps.Keys(result.Kept)) {
+		problems = append(problems, fmt.Errorf("%s still contains %s: %s", terminal.Escape(place),
+			english.Plural(result.Kept[reason], "message"), reason))
 	}
 	return errors.Join(problems...)
 }
@@ -346,5 +389,28 @@ func (o *options) deleteDeadLetters(
 		return err
 	}
 	printErr := o.printMessageCount(cmd, result, "Deleted", result.Removed)
+	// Leaving other messages alone is only an error if the selection contains nothing else.
+	kept := keptError(q.Name.Name, result)
+	if kept != nil && result.Removed > 0 {
+		cmd.PrintErrln(kept)
+		kept = nil
+	}
+	return errors.Join(printErr, err, kept)
+}
+
+func (o *options) loadDeadLetters(cmd *cobra.Command, loader deadletters.Loader) error {
+	result, err := loader.Load(cmd.Context())
+	if err != nil && result.Moved == 0 {
+		return err
+	}
+	printErr := o.printMessageCount(cmd, result, "Loaded", result.Moved)
+	if result.Skipped > 0 {
+		cmd.PrintErrf("Skipped %s that an earlier run has added. To add them once more, pass --again.\n",
+			english.Plural(result.Skipped, "message"))
+	}
+	if err != nil || len(result.Kept) > 0 {
+		err = errors.Join(err, keptError(loader.Path, result),
+			errors.New("to load the remaining messages, run the command again"))
+	}
 	return errors.Join(printErr, err)
 }

@@ -1,18 +1,18 @@
-// Package deadletters finds dead-letter queues, and lists, resends or deletes the messages in them.
+// Package deadletters finds dead-letter queues, and lists, resends, deletes or loads their messages.
 package deadletters
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"math"
-	"os"
 	"slices"
 	"time"
 
+	"warren/internal/english"
 	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/operate/messages"
@@ -96,6 +96,13 @@ type Queue struct {
 	Name   rabbitmq.QueueName
 	// Progress receives a report every few seconds.
 	Progress progress.Func
+
+	// named is true if the user has named the queue, and false if it was detected.
+	named bool
+	// readRoutes returns the cluster's dead-letter routes. It reads them only once.
+	readRoutes func() (routes, error)
+	// examined is the result of examine, if the detection has already called it.
+	examined *classifier
 }
 
 const (
@@ -109,14 +116,41 @@ const (
 )
 
 // Inspect calls visit for each selected message. All messages stay in the queue, but their order may
-// change. In a long queue, it only examines the messages at the head, and reports that to q.Progress.
+// change. In a long queue, it only examines the messages at the head, and reports that to q.Progress. In a
+// queue that the user has not named, it only visits dead letters.
 func (q Queue) Inspect(ctx context.Context, s Selection, visit func(messages.Message)) error {
-	return q.scan(ctx, s, inspectionMemory, visit)
+	objection, err := q.objectionUnlessNamed(ctx, s)
+	if err != nil {
+		return err
+	}
+	omitted := map[string]int{}
+	err = q.scan(ctx, s, inspectionMemory, func(m messages.Message) bool {
+		if reason := objection(m); reason != "" {
+			omitted[reason]++
+			return false
+		}
+		visit(m)
+		return true
+	})
+	for _, reason := range slices.Sorted(maps.Keys(omitted)) {
+		q.Progress.Printf("Omitted %s of %q: %s.", english.Plural(omitted[reason], "message"), q.Name.Name, reason)
+	}
+	return err
 }
 
-// scan calls visit for each selected message, until the messages that it has read take up the given number of
-// bytes in a node's memory.
-func (q Queue) scan(ctx context.Context, s Selection, memory int, visit func(messages.Message)) error {
+// objectionUnlessNamed returns a function that says why a message is not a dead letter. If the user has named
+// the queue, the function accepts every message.
+func (q Queue) objectionUnlessNamed(ctx context.Context, s Selection) (func(messages.Message) string, error) {
+	if q.named {
+		return func(messages.Message) string { return "" }, nil
+	}
+	c, err := q.examine(ctx)
+	return func(m messages.Message) string { return c.objection(m, s) }, err
+}
+
+// scan calls accept for each message that matches s, until it has accepted s.Count messages, or until the
+// messages that it has read take up the given number of bytes in a node's memory.
+func (q Queue) scan(ctx context.Context, s Selection, memory int, accept func(messages.Message) bool) error {
 	queue, err := q.describe(ctx)
 	if err != nil {
 		return err
@@ -133,8 +167,7 @@ func (q Queue) scan(ctx context.Context, s Selection, memory int, visit func(mes
 			return false
 		}
 		examined++
-		if s.matches(m) {
-			visit(m)
+		if s.matches(m) && accept(m) {
 			selected++
 		}
 		return s.Count == 0 || selected < s.Count
@@ -144,12 +177,24 @@ func (q Queue) scan(ctx context.Context, s Selection, memory int, visit func(mes
 // Resend moves each selected message back to the queue that dead-lettered it, and to no other queue. It
 // restores the routing key and the TTL that the message had there.
 func (q Queue) Resend(ctx context.Context, s Selection) (messages.Result, error) {
+	if err := s.checkExplicit(); err != nil {
+		return messages.Result{}, err
+	}
 	if err := q.Broker.CheckResources(ctx, 0); err != nil {
+		return messages.Result{}, err
+	}
+	c, err := q.examine(ctx)
+	if err != nil {
 		return messages.Result{}, err
 	}
 	return q.transfer(ctx, s, nil, func(m messages.Message) messages.Decision {
 		if m.Death == nil {
 			return messages.Keep("they have no x-death header that names a queue")
+		}
+		// Resending from a delay queue that the user has named only ends the delay early.
+		endsDelay := q.named && c.kindOf(m) == waiting
+		if reason := c.objection(m, s); reason != "" && !endsDelay {
+			return messages.Keep(reason)
 		}
 		death := *m.Death
 		death.RoutingKeys = keysAtDeath(m)
@@ -158,7 +203,7 @@ func (q Queue) Resend(ctx context.Context, s Selection) (messages.Result, error)
 }
 
 // ResendTo moves each selected message to the given queue in the same virtual host, regardless of which
-// queue dead-lettered it.
+// queue dead-lettered it. From a queue that the user has not named, it only moves dead letters.
 func (q Queue) ResendTo(ctx context.Context, s Selection, queue string) (messages.Result, error) {
 	to := rabbitmq.QueueName{VHost: q.Name.VHost, Name: queue}
 	if to == q.Name {
@@ -175,7 +220,14 @@ func (q Queue) ResendTo(ctx context.Context, s Selection, queue string) (message
 	if err := q.Broker.CheckResources(ctx, 0); err != nil {
 		return messages.Result{}, err
 	}
+	objection, err := q.objectionUnlessNamed(ctx, s)
+	if err != nil {
+		return messages.Result{}, err
+	}
 	return q.transfer(ctx, s, nil, func(m messages.Message) messages.Decision {
+		if reason := objection(m); reason != "" {
+			return messages.Keep(reason)
+		}
 		return messages.SendTo(to, originalRoutingKeys(m))
 	})
 }
@@ -218,28 +270,42 @@ func keysAtDeath(m messages.Message) []string {
 	return recorded
 }
 
-// Delete passes a summary of the selected messages to confirm. If confirm returns nil, it deletes the
+// Delete passes a summary of the selected dead letters to confirm. If confirm returns nil, it deletes the
 // messages in that summary, which it recognizes by their content. If saveFile is not empty, each message is
-// first appended to that file as a line of JSON.
+// first appended to that file as a line of JSON. Selected messages that are not dead letters stay in the queue,
+// and are counted in [messages.Result.Kept].
 func (q Queue) Delete(
 	ctx context.Context, s Selection, saveFile string, confirm func([]Group) error,
 ) (messages.Result, error) {
 	if err := s.checkExplicit(); err != nil {
 		return messages.Result{}, err
 	}
+	c, err := q.examine(ctx)
+	if err != nil {
+		return messages.Result{}, err
+	}
+	objection := func(m messages.Message) string {
+		return cmp.Or(c.objection(m, s), objectionToHeader(m))
+	}
 	counts := counter{}
+	kept := map[string]int{}
 	confirmed := Selection{digests: map[digest]bool{}}
 	// A deletion must reach every message, so it only stops if a node is about to run short of memory.
-	err := q.scan(ctx, s, math.MaxInt, func(m messages.Message) {
+	err = q.scan(ctx, s, math.MaxInt, func(m messages.Message) bool {
+		if reason := objection(m); reason != "" {
+			kept[reason]++
+			return false
+		}
 		counts.add(q.Name, m)
 		confirmed.digests[digestOf(m)] = true
 		confirmed.Count++
+		return true
 	})
 	if err != nil {
 		return messages.Result{}, err
 	}
 	if confirmed.Count == 0 {
-		return messages.Result{}, nil
+		return messages.Result{Kept: kept}, nil
 	}
 	if err := confirm(counts.groups()); err != nil {
 		return messages.Result{}, err
@@ -247,26 +313,29 @@ func (q Queue) Delete(
 
 	var save func([]messages.Message) error
 	if saveFile != "" {
-		file, err := os.OpenFile(saveFile, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+		file, err := openForAppend(saveFile)
 		if err != nil {
 			return messages.Result{}, err
 		}
 		defer file.Close()
-		save = func(batch []messages.Message) error { return appendMessages(file, batch) }
+		save = func(batch []messages.Message) error { return appendMessages(file, q.Name, batch) }
 	}
-	remove := func(messages.Message) messages.Decision { return messages.Remove() }
-	return q.transfer(ctx, confirmed, save, remove)
+	result, err := q.transfer(ctx, confirmed, save, func(m messages.Message) messages.Decision {
+		if objection(m) != "" { // A republished copy has the same digest as the dead letter.
+			return messages.Keep("")
+		}
+		return messages.Remove()
+	})
+	result.Kept = kept
+	return result, err
 }
 
-// appendMessages writes messages as JSON lines, and syncs the file to disk.
-func appendMessages(file *os.File, batch []messages.Message) error {
-	encoder := json.NewEncoder(file)
-	for _, m := range batch {
-		if err := encoder.Encode(m); err != nil {
-			return err
-		}
+// objectionToHeader returns a reason if RabbitMQ has not written the message's x-death header itself.
+func objectionToHeader(m messages.Message) string {
+	if deathOf(m).Republished {
+		return republished
 	}
-	return file.Sync()
+	return ""
 }
 
 // transfer calls decide for each selected message, and leaves all other messages in the queue. If save is

@@ -6,7 +6,6 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"warren/internal/rabbitmq"
 	"warren/operate/messages"
 )
 
@@ -61,23 +60,6 @@ func TestUnsafeDestinationsAreRefused(t *testing.T) {
 	assert.NoError(t, checkDestination(messages.Queue{Durable: true, AutoDelete: true, Consumers: 1}))
 	assert.ErrorContains(t, checkDestination(messages.Queue{Durable: true, AutoDelete: true}), "last client")
 	assert.ErrorContains(t, checkDestination(messages.Queue{Durable: true, Type: "stream"}), "is a stream")
-}
-
-func TestDeadLetterQueuesAreFound(t *testing.T) {
-	// "orders" dead-letters to "dead", and "jobs" dead-letters to both "parked" and "retry". "retry" must not
-	// be found, because it is a delay queue: it dead-letters its messages again after a TTL.
-	queues := []rabbitmq.Queue{
-		{Name: "orders", Policy: settings{"dead-letter-exchange": "", "dead-letter-routing-key": "dead"}},
-		{Name: "jobs", Arguments: settings{"x-dead-letter-exchange": "dlx"}},
-		{Name: "retry", Arguments: settings{"x-message-ttl": 5.0, "x-dead-letter-exchange": "nowhere"}},
-		{Name: "dead"}, {Name: "parked"}, {Name: "other"},
-	}
-	var bindings []binding
-	for _, name := range []string{"parked", "retry"} {
-		bindings = append(bindings,
-			binding{Source: "dlx", Destination: name, DestinationType: "queue", RoutingKey: "any"})
-	}
-	assert.Equal(t, []rabbitmq.QueueName{{Name: "dead"}, {Name: "parked"}}, deadLetterQueues(queues, bindings))
 }
 
 func TestAResentMessageKeepsItsBCCKeys(t *testing.T) {

@@ -6,128 +6,165 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
+	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/operate/cluster"
+	"warren/operate/messages"
 	"warren/topology"
 )
 
-// binding is a binding in the exported definitions.
-type binding struct {
-	VHost, Source, Destination string
-	DestinationType            string `json:"destination_type"`
-	RoutingKey                 string `json:"routing_key"`
+// Choice describes the queues that a command works on.
+type Choice struct {
+	// Queue is the queue that the user has named. Without a name, the dead-letter queues are detected: those of
+	// the whole cluster, or with OnlyVHost those in Queue.VHost.
+	Queue     rabbitmq.QueueName
+	OnlyVHost bool
+	// AllowSeveral is true if the command can work on any number of queues. Otherwise it needs exactly one.
+	AllowSeveral bool
 }
 
-// Choose returns queue if it has a name. Otherwise it finds the cluster's dead-letter queues, or with
-// onlyVHost those in queue.VHost. It fails if there are none, or if there are several without allowSeveral.
+var errNoQueueFound = errors.New(
+	"no dead-letter queue without consumers was found: specify the queue with --queue")
+
+// Choose returns the queues that a command works on. A queue is only detected as a dead-letter queue if other
+// queues dead-letter to it, and its messages do not show that it is a work queue.
 func Choose(
-	ctx context.Context, c *cluster.Cluster, queue rabbitmq.QueueName, onlyVHost, allowSeveral bool,
-) ([]rabbitmq.QueueName, error) {
-	if queue.Name != "" {
-		return []rabbitmq.QueueName{queue}, nil
+	ctx context.Context, c *cluster.Cluster, broker *messages.Broker, choice Choice, report progress.Func,
+) ([]Queue, error) {
+	template := Queue{
+		Broker: broker, Name: choice.Queue, Progress: report, named: choice.Queue.Name != "",
+		readRoutes: sync.OnceValues(func() (routes, error) { return readRoutes(ctx, c) }),
 	}
-	names, err := Find(ctx, c)
+	if template.named {
+		return []Queue{template}, nil
+	}
+	known, err := template.readRoutes()
 	if err != nil {
 		return nil, err
 	}
-	if onlyVHost {
-		names = slices.DeleteFunc(names, func(q rabbitmq.QueueName) bool { return q.VHost != queue.VHost })
+	candidates := slices.DeleteFunc(known.candidates(), func(q candidate) bool {
+		return choice.OnlyVHost && q.VHost != choice.Queue.VHost
+	})
+	candidates, err = withoutConsumers(ctx, c, candidates)
+	if err != nil {
+		return nil, err
 	}
-	if len(names) == 0 {
-		return nil, errors.New("no dead-letter queue without consumers was found: specify the queue with --queue")
+	var queues []Queue
+	for _, candidate := range candidates {
+		q := template
+		q.Name = candidate.QueueName
+		if q.detect(ctx, candidate) {
+			queues = append(queues, q)
+		}
 	}
-	if len(names) > 1 && !allowSeveral {
+	switch {
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case len(candidates) == 0, len(queues) == 0 && !choice.AllowSeveral:
+		return nil, errNoQueueFound
+	case len(queues) > 1 && !choice.AllowSeveral:
 		var choices strings.Builder
-		for _, q := range names {
-			fmt.Fprintf(&choices, "\n  --vhost %q --queue %q", q.VHost, q.Name)
+		for _, q := range queues {
+			fmt.Fprintf(&choices, "\n  --vhost %q --queue %q", q.Name.VHost, q.Name.Name)
 		}
 		return nil, fmt.Errorf("there are several dead-letter queues, so choose one with these flags:%s", &choices)
 	}
-	return names, nil
+	return queues, nil
 }
 
-// Find returns those dead-letter queues of a cluster that have no consumers.
+// detect examines a candidate, and reports whether it is a dead-letter queue.
+func (q *Queue) detect(ctx context.Context, candidate candidate) bool {
+	c, err := q.examine(ctx)
+	if err != nil {
+		if !candidate.isLikely && ctx.Err() == nil {
+			q.Progress.Printf("Could not find out whether %q is a dead-letter queue: %v.", q.Name.Name, err)
+		}
+		return candidate.isLikely // In that case, the command runs into the same error, and reports it.
+	}
+	q.examined = c
+	if len(c.counts) == 0 {
+		return candidate.isLikely
+	}
+	if c.hasDeadLetters() {
+		return true
+	}
+	if c.counts[expired] > 0 && c.counts[published] == 0 {
+		q.Progress.Printf("Skipped %s, whose messages expired in what may be a delay queue. If it is a dead-letter "+
+			"queue, name it with --queue.", c.queue)
+	}
+	return false
+}
+
+// Find returns the queues without consumers that are dead-letter queues according to their settings. It does
+// not read any message.
 func Find(ctx context.Context, c *cluster.Cluster) ([]rabbitmq.QueueName, error) {
-	return cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([]rabbitmq.QueueName, error) {
-		queues, err := c.RabbitMQ().Queues(ctx, node.NodeName)
-		if err != nil {
-			return nil, err
-		}
-		bindings, err := listBindings(ctx, c, node)
-		if err != nil {
-			return nil, err
-		}
-		var unconsumed []rabbitmq.QueueName
-		for _, name := range deadLetterQueues(queues, bindings) {
-			queue, err := c.RabbitMQ().QueueWithStats(ctx, node.NodeName, name)
+	known, err := readRoutes(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	likely := slices.DeleteFunc(known.candidates(), func(q candidate) bool { return !q.isLikely })
+	likely, err = withoutConsumers(ctx, c, likely)
+	var names []rabbitmq.QueueName
+	for _, q := range likely {
+		names = append(names, q.QueueName)
+	}
+	return names, err
+}
+
+// withoutConsumers returns the candidates that still exist, and have no consumers.
+func withoutConsumers(ctx context.Context, c *cluster.Cluster, all []candidate) ([]candidate, error) {
+	return cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([]candidate, error) {
+		var unconsumed []candidate
+		for _, q := range all {
+			queue, err := c.RabbitMQ().QueueWithStats(ctx, node.NodeName, q.QueueName)
 			if rabbitmq.IsNotFound(err) {
-				continue // The queue has been deleted since it was listed.
+				continue
 			}
 			if err != nil {
 				return nil, err
 			}
 			if queue.Consumers == 0 {
-				unconsumed = append(unconsumed, name)
+				unconsumed = append(unconsumed, q)
 			}
 		}
 		return unconsumed, nil
 	})
 }
 
-// listBindings returns all bindings except those of the default exchange. It takes them from the exported
-// definitions, because RabbitMQ 4.3 sends those piece by piece, whereas it needs 100 MiB of memory to build
-// the management API's list of 15,000 bindings.
-func listBindings(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) ([]binding, error) {
-	var definitions struct{ Bindings []binding }
-	err := c.RabbitMQ().Definitions(ctx, node.NodeName, &definitions)
-	return definitions.Bindings, err
+// candidate is a queue in which dead-lettered messages can accumulate.
+type candidate struct {
+	rabbitmq.QueueName
+	// isLikely is false if the queue may just as well be a work queue, because only queues with a TTL
+	// dead-letter to it.
+	isLikely bool
 }
 
-// deadLetterRoute is the exchange and routing key that a queue dead-letters to. The fields hold strings,
-// but have the type any because the exchange and key come from untyped queue arguments or policies. The key
-// is nil if the messages keep their own routing keys.
-type deadLetterRoute struct{ vhost, exchange, key any }
-
-// mayMatch reports whether messages on this route could match a binding.
-func (r deadLetterRoute) mayMatch(b binding) bool {
-	if r.vhost != b.VHost || r.exchange != b.Source || b.DestinationType != "queue" {
-		return false
-	}
-	if r.key == b.RoutingKey {
-		return true
-	}
-	// The type of the exchange is not known here, so a binding may match if the key varies by message, or if
-	// the binding looks like one of a fanout exchange (an empty key) or of a topic exchange (wildcards).
-	return r.key == nil || b.RoutingKey == "" || strings.ContainsAny(b.RoutingKey, "#*")
-}
-
-// deadLetterQueues returns the queues in which dead-lettered messages accumulate. These are the dead-letter
-// targets of other queues, with two exceptions: streams, and delay queues. A delay queue dead-letters its
-// messages again after a TTL.
-func deadLetterQueues(queues []rabbitmq.Queue, bindings []binding) []rabbitmq.QueueName {
-	routes := map[deadLetterRoute]bool{}
-	for _, q := range queues {
-		if exchange := q.Setting("dead-letter-exchange"); exchange != nil {
-			routes[deadLetterRoute{q.VHost, exchange, q.Setting("dead-letter-routing-key")}] = true
+// candidates returns the dead-letter targets of other queues, except for streams and delay queues. A delay
+// queue dead-letters its messages again after a TTL.
+func (r routes) candidates() []candidate {
+	hasTTL := func(q rabbitmq.Queue) bool { return q.Setting("message-ttl") != nil }
+	targetsByRoute := map[route][]string{}
+	isLikely := map[rabbitmq.QueueName]bool{}
+	for _, source := range r.queues {
+		from := routeOf(source)
+		if _, known := targetsByRoute[from]; !known {
+			targetsByRoute[from] = r.targets(from, map[route]bool{})
 		}
-	}
-	targets := map[rabbitmq.QueueName]bool{}
-	for r := range routes {
-		for _, b := range bindings {
-			if r.mayMatch(b) {
-				targets[rabbitmq.QueueName{VHost: b.VHost, Name: b.Destination}] = true
+		for _, name := range targetsByRoute[from] {
+			if target := (rabbitmq.QueueName{VHost: source.VHost, Name: name}); name != source.Name {
+				isLikely[target] = isLikely[target] || !hasTTL(source)
 			}
 		}
 	}
-	var names []rabbitmq.QueueName
-	for _, q := range queues {
-		isDelayQueue := q.Setting("message-ttl") != nil && q.Setting("dead-letter-exchange") != nil
-		// Every queue is bound to the default exchange, whose name is empty, under its own name.
-		isTarget := targets[q.FullName()] || routes[deadLetterRoute{q.VHost, "", q.Name}]
+	var candidates []candidate
+	for _, q := range r.queues {
+		likely, isTarget := isLikely[q.FullName()]
+		isDelayQueue := hasTTL(q) && routeOf(q).exchange != nil
 		if isTarget && !isDelayQueue && q.Type != topology.StreamQueue {
-			names = append(names, q.FullName())
+			candidates = append(candidates, candidate{q.FullName(), likely || deadLetterName.MatchString(q.Name)})
 		}
 	}
-	return names
+	return candidates
 }

@@ -39,7 +39,7 @@ func (r *transferRun) processBatch(ctx context.Context) error {
 		return err
 	}
 	reserveCapacity(batch, queues)
-	if err := r.publish(ctx, batch); err != nil {
+	if err := r.publish(ctx, batch, queues); err != nil {
 		return err
 	}
 	if err := r.acknowledge(ctx, batch); err != nil {
@@ -61,7 +61,9 @@ func (r *transferRun) decide() []*batchItem {
 	removed := r.result.removedFromSource()
 	for _, m := range r.pending {
 		item := &batchItem{Message: m, Decision: Keep("")}
-		if r.Limit == 0 || removed < r.Limit {
+		if r.Receipt != nil && r.Receipt.record.Done.contains(m.position) {
+			item.Decision = Decision{action: skip}
+		} else if r.Limit == 0 || removed < r.Limit {
 			item.Decision = r.Decide(m)
 		}
 		if item.action != keep {
@@ -97,7 +99,7 @@ func (s queueSet) add(ctx context.Context, b *Broker, name rabbitmq.QueueName) e
 func (r *transferRun) describeDestinations(ctx context.Context, batch []*batchItem) (queueSet, error) {
 	queues := queueSet{}
 	for _, item := range batch {
-		if item.action == keep || item.action == remove {
+		if item.action == keep || item.action == remove || item.action == skip {
 			continue
 		}
 		if err := queues.add(ctx, r.To, item.queue); err != nil {
@@ -213,7 +215,7 @@ func reserveCapacity(batch []*batchItem, queues queueSet) {
 
 // publish delivers the messages to their targets and waits for the confirms. Rejected messages stay in the
 // source.
-func (r *transferRun) publish(ctx context.Context, batch []*batchItem) error {
+func (r *transferRun) publish(ctx context.Context, batch []*batchItem, queues queueSet) error {
 	type publication struct {
 		Queue rabbitmq.QueueName `json:"queue"`
 		Edit  edit               `json:"edit"`
@@ -236,8 +238,16 @@ func (r *transferRun) publish(ctx context.Context, batch []*batchItem) error {
 		}
 		return err
 	}
+	fields := request{"publishes": publishes}
+	if r.Receipt != nil {
+		if err := r.Receipt.addTargets(ctx, r.To, batch); err != nil {
+			return err
+		}
+		// The node stores this receipt if all messages are confirmed.
+		fields["receipt"] = r.Receipt.storeRequest(r.Receipt.record.after(batch, queues))
+	}
 	var response struct{ Outcomes []string }
-	if _, err := r.To.call(ctx, "put", request{"publishes": publishes}, blobs, &response); err != nil {
+	if _, err := r.To.call(ctx, "put", fields, blobs, &response); err != nil {
 		return err
 	}
 	if len(response.Outcomes) != len(publishes) {
@@ -252,7 +262,15 @@ func (r *transferRun) publish(ctx context.Context, batch []*batchItem) error {
 			p.item.unconfirmed = true
 		}
 	}
-	return nil
+	if r.Receipt == nil {
+		return nil
+	}
+	r.Receipt.record = r.Receipt.record.after(batch, queues)
+	if !slices.ContainsFunc(response.Outcomes, func(outcome string) bool { return outcome != "confirmed" }) {
+		return nil
+	}
+	_, err := r.To.call(ctx, "store_receipt", r.Receipt.storeRequest(r.Receipt.record), nil, nil)
+	return err
 }
 
 // acknowledge removes the finished messages from the source, and counts them in the result. Unconfirmed
@@ -274,8 +292,10 @@ func (r *transferRun) acknowledge(ctx context.Context, batch []*batchItem) error
 			return wait.Abort(err)
 		}
 	}
-	if _, err := r.From.call(ctx, "acknowledge", request{"ids": ids}, nil, nil); err != nil {
-		return err
+	if r.From != nil { // Broker.Add has no source queue.
+		if _, err := r.From.call(ctx, "acknowledge", request{"ids": ids}, nil, nil); err != nil {
+			return err
+		}
 	}
 	r.pending = nil
 	for _, item := range batch {
@@ -297,6 +317,8 @@ func (r *Result) count(item *batchItem) {
 		}
 	case item.action == remove:
 		r.Removed++
+	case item.action == skip:
+		r.Skipped++
 	case item.action != expire:
 		r.Moved++
 	case len(item.targets) == 0:

@@ -4,8 +4,11 @@ package messages
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -33,6 +36,7 @@ func TestTransfers(t *testing.T) {
 			for _, queueType := range []string{topology.ClassicQueue, topology.QuorumQueue} {
 				for name, test := range map[string]func(*testNode, string){
 					"messages move unchanged":                         testMessagesMoveUnchanged,
+					"saved messages are added once, and unchanged":    testSavedMessages,
 					"limits are never exceeded":                       testLimitsAreNeverExceeded,
 					"forged x-death headers are not followed":         testForgedDeathsAreNotSentBack,
 					"a lost connection loses nothing":                 testALostConnectionLosesNothing,
@@ -255,6 +259,100 @@ func testMessagesMoveUnchanged(n *testNode, queueType string) {
 		[]any{"user.created", sent.Body, sent.Priority, sent.Expiration, sent.UserId, sent.ReplyTo},
 		[]any{got.RoutingKey, got.Body, got.Priority, got.Expiration, got.UserId, got.ReplyTo})
 	assert.Subset(n.t, got.Headers, sent.Headers)
+}
+
+func testSavedMessages(n *testNode, queueType string) {
+	ctx := n.t.Context()
+	dead := n.declareQueue("dead", queueType, nil)
+	work := n.declareQueue("work", queueType,
+		amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.Name})
+	// The types of these values can be told from their JSON form.
+	obvious := amqp.Table{
+		"text": "grüße", "prefixed": "base64:aGk=", "long": int64(1<<62 + 1), "double": 2.0, "bool": true,
+		"void": nil, "bytes": []byte{0xff, 0}, "table": amqp.Table{"list": []any{int64(1), "two", amqp.Table{}}},
+	}
+	headers := amqp.Table{
+		"byte": int8(-3), "short": int16(7), "int": int32(9), "float": float32(0.1), "textBytes": []byte("a"),
+		"time": time.Unix(1700000000, 0), "decimal": amqp.Decimal{Scale: 2, Value: 314}, "binaryText": "\xff",
+		"nested": []any{amqp.Table{"int": int32(1)}},
+	}
+	maps.Copy(headers, obvious)
+	n.publish(work, 3, amqp.Publishing{
+		Body: []byte{0, 0xff, '\n'}, Headers: headers, Priority: 3, Expiration: "600000", UserId: "guest",
+		ReplyTo: "replies", CorrelationId: "\xfe", ContentType: "a/b", ContentEncoding: "c", Type: "d", AppId: "e",
+		Timestamp: time.Unix(1700000001, 0),
+	})
+	for range 3 {
+		require.NoError(n.t, n.get(work).Reject(false))
+	}
+	n.awaitReady(dead, 3)
+	// take acknowledges the next message, and returns it without the details of its delivery.
+	take := func() amqp.Delivery {
+		d := n.get(dead)
+		require.NoError(n.t, d.Ack(false))
+		d.Acknowledger, d.DeliveryTag, d.MessageCount, d.Redelivered = nil, 0, 0, false
+		delete(d.Headers, "x-delivery-count")
+		delete(d.Headers, "x-acquired-count")
+		return d
+	}
+	var saved []Saved
+	remove := n.newTransfer(dead, func(Message) Decision { return Remove() })
+	remove.Details = true
+	remove.BeforeRemove = func(batch []Message) error {
+		for _, m := range batch {
+			line, err := json.Marshal(m.Save(dead))
+			require.NoError(n.t, err)
+			parsed, err := ParseSaved(line)
+			require.NoError(n.t, err)
+			saved = append(saved, parsed)
+		}
+		return assert.AnError // Leave the originals in the queue.
+	}
+	_, err := remove.Run(ctx)
+	require.ErrorIs(n.t, err, assert.AnError)
+	n.awaitReady(dead, 3)
+	originals := []amqp.Delivery{take(), take(), take()}
+	original := originals[slices.IndexFunc(originals, func(d amqp.Delivery) bool {
+		return d.MessageId == saved[0].ID()
+	})]
+	n.awaitReady(dead, 0)
+
+	load := func(source string, m Saved) Result {
+		batch, err := n.broker.Rebuild(ctx, []Saved{m}, 0)
+		require.NoError(n.t, err)
+		receipt, err := n.broker.OpenReceipt(ctx, source+queueType, dead)
+		require.NoError(n.t, err)
+		result, err := n.broker.Add(ctx, dead, batch, receipt, nil)
+		require.NoError(n.t, err)
+		return result
+	}
+	assert.Equal(n.t, 1, load("new", saved[0]).Moved)
+	assert.Equal(n.t, 1, load("new", saved[0]).Skipped)
+	n.awaitReady(dead, 1)
+	_, err = n.channel.QueuePurge(dead.Name, false)
+	require.NoError(n.t, err)
+	assert.Equal(n.t, 1, load("new", saved[0]).Moved)
+	assert.Equal(n.t, original, take())
+
+	// The first release saved neither the exchange nor the types of the headers.
+	old := saved[0]
+	old.Exchange, old.HeaderTypes = "", nil
+	assert.Equal(n.t, 1, load("old", old).Moved)
+	require.NoError(n.t, Scan(ctx, n.broker, dead, nil, func(m Message) bool {
+		assert.Equal(n.t, saved[0].Death.Time.Unix(), m.Death.Time.Unix())
+		assert.False(n.t, m.Death.Republished)
+		return true
+	}))
+	n.awaitReady(dead, 1)
+	loaded := take()
+	assert.Subset(n.t, loaded.Headers, obvious)
+	assert.Equal(n.t, original.Headers["x-death"], loaded.Headers["x-death"])
+	loaded.Headers = original.Headers
+	assert.Equal(n.t, original, loaded)
+
+	old.Properties = map[string]any{"priority": 256}
+	_, err = n.broker.Rebuild(ctx, []Saved{saved[0], old}, 0)
+	assert.Equal(n.t, InvalidError(1), err)
 }
 
 func testLimitsAreNeverExceeded(n *testNode, queueType string) {

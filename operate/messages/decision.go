@@ -34,6 +34,8 @@ const (
 	expire
 	// remove deletes a message.
 	remove
+	// skip drops a message from its source, because the transfer's receipt already lists it.
+	skip
 )
 
 // edit lists the changes that warren_transfer.erl makes to a message before it delivers or routes it. In

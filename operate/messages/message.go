@@ -43,12 +43,21 @@ type Message struct {
 	// message as an AMQP 0-9-1 consumer would receive it.
 
 	// Properties contains the properties that are set, under names such as "message_id" and "headers". A
-	// string that is not valid UTF-8 is encoded in base64 and prefixed with "base64:".
+	// string that is not valid UTF-8, or that starts with "base64:", is encoded in base64 and gets that prefix.
 	Properties map[string]any `json:"properties,omitempty"`
 	Body       []byte         `json:"bodyBase64"`
 	// Death is nil if the message has no x-death header.
 	Death *Death `json:"death,omitempty"`
 
+	// The following two fields are set only for [Transfer.BeforeRemove].
+
+	// Exchange is the exchange that the message was last published or dead-lettered to.
+	Exchange string `json:"exchange,omitempty"`
+	// HeaderTypes has the structure of the headers, with the name of an AMQP type in place of each value.
+	HeaderTypes map[string]any `json:"headerTypes,omitempty"`
+
+	// position is the number of messages that precede this one in its source.
+	position int
 	// id identifies the message on the connection that read it, and stored is the message in RabbitMQ's
 	// internal format.
 	id     int64
@@ -98,9 +107,11 @@ type messageFields struct {
 	TTL                *int64
 	// HasDied is false if RabbitMQ has no record of its own that it dead-lettered the message, whatever the
 	// x-death header claims. See Death.Republished.
-	HasDied    bool
-	Properties exactJSON
-	Death      *struct {
+	HasDied     bool
+	Properties  exactJSON
+	Exchange    string
+	HeaderTypes map[string]any
+	Death       *struct {
 		Queue, Reason, Expiration []byte
 		Time                      int64
 		RoutingKeys               [][]byte
@@ -111,6 +122,7 @@ func (f messageFields) toMessage(stored []byte) Message {
 	m := Message{
 		Protocol: protocolByModule[f.Protocol], RoutingKeys: toStrings(f.RoutingKeys), Size: f.Size,
 		TTL: durationFromMilliseconds(f.TTL), Properties: f.Properties,
+		Exchange: f.Exchange, HeaderTypes: f.HeaderTypes,
 		id: f.ID, stored: stored, metadataSize: f.MetadataSize,
 	}
 	if f.Arrived > 0 {

@@ -54,6 +54,9 @@ type Transfer struct {
 	// BeforeRemove, if set, receives the messages that are about to be deleted. If it returns an error, the
 	// transfer stops and these messages stay in the queue.
 	BeforeRemove func([]Message) error
+	// Receipt, if set, records the messages that have been handled, and lists those to skip. The source must
+	// deliver the same messages in the same order on every run.
+	Receipt *Receipt
 	// Progress receives a report every few seconds, including the reason if the transfer has to wait.
 	Progress progress.Func
 }
@@ -70,12 +73,16 @@ type Result struct {
 	Discarded int `json:"discarded,omitempty"`
 	// Removed counts the messages that were deleted on request.
 	Removed int `json:"deleted,omitempty"`
+	// Skipped counts the messages that an earlier run had handled. See [Receipt].
+	Skipped int `json:"earlier,omitempty"`
 	// Kept counts the messages that stay in the source, by reason.
 	Kept map[string]int `json:"keptByReason,omitempty"`
 }
 
 // removedFromSource returns the number of messages that are no longer in the source.
-func (r Result) removedFromSource() int { return r.Moved + r.DeadLettered + r.Discarded + r.Removed }
+func (r Result) removedFromSource() int {
+	return r.Moved + r.DeadLettered + r.Discarded + r.Removed + r.Skipped
+}
 
 // Run runs the transfer. It reconnects when a node fails, and gives up after three minutes without
 // progress. The result is valid even if there is an error. Messages that a destination did not accept do
@@ -181,8 +188,9 @@ func (r *transferRun) runBatches(ctx context.Context, retry bool) error {
 func (r *transferRun) attempt(ctx context.Context) error {
 	err := r.step(ctx)
 	// If the connection was lost while reading a stream, a retry would read the stream from the beginning
-	// again.
-	lostPosition := err != nil && r.source.Type == topology.StreamQueue && r.session != r.From.session
+	// again. A receipt could no longer tell the position of a message either.
+	needsPosition := r.source.Type == topology.StreamQueue || r.Receipt != nil
+	lostPosition := err != nil && needsPosition && r.session != r.From.session
 	if lostPosition || errors.Is(err, ErrNoQueue) {
 		return wait.Abort(err)
 	}
@@ -278,7 +286,7 @@ func (r *transferRun) readBatch(ctx context.Context) error {
 		}
 	}
 	var response struct{ Messages []messageFields }
-	fields := request{"queue": r.Queue, "count": count, "details": r.Details}
+	fields := request{"queue": r.Queue, "count": count, "details": r.Details, "types": r.BeforeRemove != nil}
 	blobs, err := r.From.call(ctx, "take", fields, nil, &response)
 	if err != nil {
 		return err
@@ -300,6 +308,7 @@ func (r *transferRun) readBatch(ctx context.Context) error {
 	largest := max(1, int(r.source.Bytes)/max(1, r.source.Messages()))
 	for i, fields := range response.Messages {
 		m := fields.toMessage(blobs[i*blobsPerMessage])
+		m.position = r.readCount + i
 		if r.Details {
 			m.Body = blobs[i*blobsPerMessage+1]
 		}

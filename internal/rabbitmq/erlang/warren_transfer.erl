@@ -33,6 +33,8 @@
 -define(DELIVERY_TIMEOUT, 3000).
 %% No further messages are added to a response once it has reached this many bytes.
 -define(RESPONSE_BYTES, 16777216).
+%% Milliseconds after which a receipt is deleted, which is 30 days.
+-define(RECEIPT_LIFETIME, 2592000000).
 -define(USER, <<"warren">>).
 
 -record(basic_message, {exchange_name, routing_keys, content, id, is_persistent}).
@@ -145,7 +147,7 @@ handle(<<"disks">>, _, [], Session) ->
      || Node <- rabbit_nodes:all_running()
     ],
     {#{disks => Disks}, [], Session};
-handle(<<"take">>, #{<<"queue">> := Name, <<"count">> := Count, <<"details">> := Details}, [], Session) ->
+handle(<<"take">>, #{<<"queue">> := Name, <<"count">> := Count, <<"details">> := Details} = Request, [], Session) ->
     Queue = lookup(Name),
     Filled =
         case Session#session.received of
@@ -155,7 +157,31 @@ handle(<<"take">>, #{<<"queue">> := Name, <<"count">> := Count, <<"details">> :=
     {Batch, Rest} = split_batch(lists:reverse(Filled#session.received), Count, ?RESPONSE_BYTES, []),
     Described = [describe_message(Id, Message, Details) || {Id, Message} <- Batch],
     Blobs = lists:append([MessageBlobs || {_, MessageBlobs} <- Described]),
-    {#{messages => [Fields || {Fields, _} <- Described]}, Blobs, Filled#session{received = lists:reverse(Rest)}};
+    Messages = [
+        case Request of
+            #{<<"types">> := true} -> maps:merge(Fields, fields_for_saving(Message));
+            _ -> Fields
+        end
+     || {{_, Message}, {Fields, _}} <- lists:zip(Batch, Described)
+    ],
+    {#{messages => Messages}, Blobs, Filled#session{received = lists:reverse(Rest)}};
+handle(<<"rebuild">>, #{<<"messages">> := Saved}, Bodies, Session) ->
+    Rebuild = fun(Fields, Body) -> try describe_message(0, rebuild(Fields, Body), false) catch _:_ -> invalid end end,
+    case lists:splitwith(fun(Result) -> Result =/= invalid end, lists:zipwith(Rebuild, Saved, Bodies)) of
+        {Valid, []} -> {#{messages => [Fields || {Fields, _} <- Valid]}, [Blob || {_, [Blob]} <- Valid], Session};
+        {Valid, _} -> {#{invalid => length(Valid)}, [], Session}
+    end;
+handle(<<"history">>, #{<<"queue">> := Name}, [], Session) ->
+    {history(lookup(Name)), [], Session};
+handle(<<"receipt">>, #{<<"name">> := Name, <<"prefix">> := Prefix}, [], Session) ->
+    delete_old_receipts(Prefix),
+    case rabbit_runtime_parameters:value_global(binary_to_atom(Name)) of
+        not_found -> {#{}, [], Session};
+        Record -> {#{record => Record}, [], Session}
+    end;
+handle(<<"store_receipt">>, Receipt, [], Session) ->
+    store_receipt(Receipt),
+    {#{}, [], Session};
 handle(<<"acknowledge">>, #{<<"ids">> := Ids}, [], Session) ->
     {#{}, [], settle(complete, Ids, Session)};
 handle(<<"finish">>, _, [], Session) ->
@@ -164,13 +190,52 @@ handle(<<"finish">>, _, [], Session) ->
 handle(<<"route">>, #{<<"edits">> := Edits}, Blobs, Session) ->
     Routes = [route(edit(decode(Blob), Edit), Edit) || {Edit, Blob} <- lists:zip(Edits, Blobs)],
     {#{routes => Routes}, [], Session};
-handle(<<"put">>, #{<<"publishes">> := Publishes}, Blobs, Session) ->
+handle(<<"put">>, #{<<"publishes">> := Publishes} = Request, Blobs, Session) ->
     Messages = [
         {queue_name(Name), edit(decode(Blob), Edit)}
      || {#{<<"queue">> := Name, <<"edit">> := Edit}, Blob} <- lists:zip(Publishes, Blobs)
     ],
     {Outcomes, Next} = put_messages(Messages, Session),
+    case {Request, lists:usort(Outcomes)} of
+        {#{<<"receipt">> := Receipt}, [confirmed]} -> store_receipt(Receipt);
+        _ -> ok
+    end,
     {#{outcomes => Outcomes}, [], Next}.
+
+%%% Receipts, which the type Receipt in the Go package messages describes
+
+-spec store_receipt(map()) -> ok.
+store_receipt(#{<<"name">> := Name, <<"record">> := Record}) ->
+    ok = rabbit_runtime_parameters:set_global(Name, Record#{<<"at">> => os:system_time(millisecond)}, ?USER).
+
+-spec delete_old_receipts(binary()) -> ok.
+delete_old_receipts(Prefix) ->
+    Cutoff = os:system_time(millisecond) - ?RECEIPT_LIFETIME,
+    _ = [
+        rabbit_runtime_parameters:clear_global(Name, ?USER)
+     || Parameter <- rabbit_runtime_parameters:list_global(),
+        #{name := Name, value := #{<<"at">> := At}} <- [maps:from_list(Parameter)],
+        At < Cutoff, string:prefix(atom_to_binary(Name), Prefix) =/= nomatch
+    ],
+    ok.
+
+%% history returns what the type queueHistory in the Go package messages describes. The type state of a quorum
+%% queue or stream contains IDs that are generated when it is declared.
+-spec history(amqqueue:amqqueue()) -> map().
+history(Queue) ->
+    Identity = case type(Queue) of
+        quorum -> amqqueue:get_type_state(Queue);
+        stream -> maps:get(name, amqqueue:get_type_state(Queue));
+        _ -> amqqueue:get_pid(Queue)
+    end,
+    %% Each node counts for its own channels. Older releases do not have this table.
+    Arguments = [queue_delivery_metrics, amqqueue:get_name(Queue)],
+    Consumed = [
+        GotWithoutAck + DeliveredWithoutAck + Acknowledged
+     || {ok, [{_, _, GotWithoutAck, _, DeliveredWithoutAck, _, Acknowledged, _, _}]} <-
+            erpc:multicall(rabbit_nodes:all_running(), ets, lookup, Arguments, ?QUEUE_TIMEOUT)
+    ],
+    #{incarnation => erlang:phash2(Identity), consumed => lists:sum(Consumed), now => os:system_time(millisecond)}.
 
 %%% Queues
 
@@ -660,13 +725,157 @@ json_field(array, Elements) -> [json_field(Type, Value) || {Type, Value} <- Elem
 json_field(_, Value) -> json_value(Value).
 
 json_value(Value) when is_binary(Value) ->
-    case unicode:characters_to_binary(Value) of
-        Value -> Value;
-        _ -> <<"base64:", (base64:encode(Value))/binary>>
+    case needs_base64(Value) of
+        false -> Value;
+        true -> <<"base64:", (base64:encode(Value))/binary>>
     end;
 json_value(Value) when is_number(Value); is_boolean(Value) -> Value;
 json_value(undefined) -> null;
 json_value(Value) -> iolist_to_binary(io_lib:format("~w", [Value])).
+
+-spec needs_base64(binary()) -> boolean().
+needs_base64(<<"base64:", _/binary>>) -> true;
+needs_base64(Bytes) -> unicode:characters_to_binary(Bytes) =/= Bytes.
+
+%%% Saving and rebuilding messages
+
+%% fields_for_saving returns what rebuild needs in addition to the details of a message.
+-spec fields_for_saving(tuple()) -> map().
+fields_for_saving(Message) ->
+    {Properties, _} = properties_and_body(amqp091_content(Message)),
+    Exchange =
+        case Message of
+            #basic_message{exchange_name = {resource, _, exchange, Name}} -> Name;
+            _ -> mc:exchange(Message)
+        end,
+    #{exchange => json_value(Exchange), headerTypes => json_type(table, maps:get(headers, Properties, []))}.
+
+-spec json_type(atom(), term()) -> map() | list() | atom().
+json_type(table, Fields) -> maps:from_list([{json_value(Name), json_type(Type, Value)} || {Name, Type, Value} <- Fields]);
+json_type(array, Elements) -> [json_type(Type, Value) || {Type, Value} <- Elements];
+json_type(Type, _) -> Type.
+
+%% rebuild returns the message that the type Saved in the Go package messages describes. It fails unless
+%% RabbitMQ can encode the message for a consumer.
+-spec rebuild(map(), binary()) -> tuple().
+rebuild(#{<<"storedBase64">> := Stored}, _) ->
+    Message = decode(base64:decode(Stored)),
+    _ = properties_and_body(amqp091_content(Message)),
+    Message;
+rebuild(#{<<"routingKeys">> := Keys} = Saved, Body) ->
+    Exchange = from_json(maps:get(<<"exchange">>, Saved, <<>>)),
+    [] = [Name || Name <- [Exchange | Keys], byte_size(Name) > 255],
+    Shown = maps:get(<<"properties">>, Saved, #{}),
+    {table, All} = amqp_field(maps:get(<<"headerTypes">>, Saved, unknown), maps:get(<<"headers">>, Shown, #{})),
+    Headers = [
+        with_death_times(Header)
+     || {Name, _, _} = Header <- All, Name =/= <<"x-delivery-count">>, Name =/= <<"x-acquired-count">>
+    ],
+    Properties = [
+        {binary_to_existing_atom(Name), from_json(Value)} || {Name, Value} <- maps:to_list(Shown), Name =/= <<"headers">>
+    ],
+    Build = fun(Table) -> new_message(Exchange, Keys, Properties ++ [{headers, Table} || Table =/= []], Body) end,
+    case Saved of
+        #{<<"death">> := #{<<"republished">> := true}} -> Build(Headers);
+        %% Without message containers, or with an older form of the history, the headers stay as they are.
+        #{<<"death">> := _} -> try with_deaths(Build, Headers) catch _:_ -> Build(Headers) end;
+        _ -> Build(Headers)
+    end.
+
+-spec new_message(binary(), [binary(), ...], [{atom(), term()}], binary()) -> tuple().
+new_message(ExchangeName, [Key | _] = Keys, Properties, Body) ->
+    Record = rabbit_basic:properties(Properties),
+    %% Encoding silently truncates a value that is too large for its type.
+    Encoded = iolist_to_binary(rabbit_framing_amqp_0_9_1:encode_properties(Record)),
+    true = rabbit_framing_amqp_0_9_1:decode_properties(60, Encoded) == Record,
+    {ok, _} = rabbit_basic:parse_expiration(Record),
+    Content = rabbit_basic:build_content(Record, Body),
+    Exchange = rabbit_misc:r(<<"/">>, exchange, ExchangeName),
+    case erlang:function_exported(rabbit_queue_type, deliver, 4) of
+        true ->
+            {ok, Message} = mc_amqpl:message(Exchange, Key, Content),
+            case Keys -- mc:routing_keys(Message) of
+                [] -> set_routing_keys(Keys, Message);
+                Hidden -> set_routing_keys(Keys, mc:set_annotation(bcc, Hidden, Message))
+            end;
+        false ->
+            {ok, Message} = rabbit_basic:message(Exchange, Key, Content),
+            set_routing_keys(Keys, Message)
+    end.
+
+%% with_deaths builds a message whose dead-lettering history is in its annotations, as it was before the message was
+%% saved. As headers, the history would look as if a client had forged it.
+-spec with_deaths(fun((list()) -> tuple()), list()) -> tuple().
+with_deaths(Build, Headers) ->
+    {value, {_, array, Entries}, Others} = lists:keytake(<<"x-death">>, 1, Headers),
+    IsSummary = fun
+        ({<<"x-first-death-", _/binary>>, longstr, _}) -> true;
+        ({<<"x-last-death-", _/binary>>, longstr, _}) -> true;
+        (_) -> false
+    end,
+    {Summary, Own} = lists:partition(IsSummary, Others),
+    Message = Build(Own),
+    [{_, {death, _, _, _, #{}}}] = mc:get_annotation(deaths, record_death(rejected, <<>>, Message)),
+    Annotations = [{deaths, [death_record(Entry) || {table, Entry} <- Entries]} | [{K, V} || {K, _, V} <- Summary]],
+    lists:foldl(fun({Key, Value}, Now) -> mc:set_annotation(Key, Value, Now) end, Message, Annotations).
+
+-spec death_record(list()) -> {{binary(), atom()}, tuple()}.
+death_record(Entry) ->
+    Get = fun(Key, Type) -> {Type, Value} = rabbit_misc:table_lookup(Entry, Key), Value end,
+    Time = 1000 * Get(<<"time">>, timestamp),
+    TTL = [{ttl, binary_to_integer(Text)} || {<<"original-expiration">>, longstr, Text} <- Entry],
+    Keys = [Key || {longstr, Key} <- Get(<<"routing-keys">>, array)],
+    Annotations = maps:from_list([{first_time, Time}, {last_time, Time} | TTL]),
+    {{Get(<<"queue">>, longstr), binary_to_existing_atom(Get(<<"reason">>, longstr))},
+     {death, Get(<<"exchange">>, longstr), Keys, Get(<<"count">>, long), Annotations}}.
+
+%% with_death_times restores the one type in an x-death header that cannot be inferred from its value.
+-spec with_death_times(tuple()) -> tuple().
+with_death_times({<<"x-death">>, array, Entries}) ->
+    Field = fun({<<"time">>, long, Time}) when Time >= 0 -> {<<"time">>, timestamp, Time}; (Other) -> Other end,
+    Entry = fun({table, Fields}) -> {table, lists:map(Field, Fields)}; (Other) -> Other end,
+    {<<"x-death">>, array, lists:map(Entry, Entries)};
+with_death_times(Header) ->
+    Header.
+
+%% amqp_field reverses json_field. If a value has no type, it gets the widest type that looks like it in JSON.
+-spec amqp_field(term(), term()) -> {atom(), term()}.
+amqp_field(Types, Table) when is_map(Table) ->
+    TypeOf = fun(Name) -> case Types of #{Name := Type} -> Type; _ -> unknown end end,
+    {table, [{from_json(Name), Type, Value}
+             || {Name, Shown} <- lists:sort(maps:to_list(Table)), {Type, Value} <- [amqp_field(TypeOf(Name), Shown)]]};
+amqp_field(Types, Array) when is_list(Array), is_list(Types), length(Types) =:= length(Array) ->
+    {array, lists:zipwith(fun amqp_field/2, Types, Array)};
+amqp_field(_, Array) when is_list(Array) ->
+    {array, [amqp_field(unknown, Element) || Element <- Array]};
+amqp_field(<<"decimal">>, Text) ->
+    {ok, [Scale, Digits], []} = io_lib:fread("{~d,~d}", binary_to_list(Text)),
+    {decimal, {Scale, Digits}};
+amqp_field(_, null) -> {void, undefined};
+amqp_field(Type, Value) when is_binary(Type) -> {binary_to_existing_atom(Type), from_json(Value)};
+amqp_field(_, Value) when is_boolean(Value) -> {bool, Value};
+amqp_field(_, Value) when is_integer(Value), Value >= 1 bsl 63 -> {timestamp, Value};
+amqp_field(_, Value) when is_integer(Value) -> {long, Value};
+amqp_field(_, Value) when is_float(Value) -> {double, Value};
+amqp_field(_, Text) ->
+    Bytes = from_json(Text),
+    case unicode:characters_to_binary(Bytes) of
+        Bytes -> {longstr, Bytes};
+        _ -> {binary, Bytes}
+    end.
+
+%% from_json reverses json_value. In older files, a string can start with "base64:" without having been encoded.
+-spec from_json(term()) -> term().
+from_json(<<"base64:", Encoded/binary>> = Text) ->
+    try
+        Bytes = base64:decode(Encoded),
+        true = needs_base64(Bytes),
+        Bytes
+    catch
+        error:_ -> Text
+    end;
+from_json(Value) ->
+    Value.
 
 %%% Self-test
 
@@ -700,6 +909,10 @@ self_test(#{quorum := Quorum, stream := Stream, classic := Classic}) ->
     put_test_blob(Classic, Death, Blob),
     #{type := classic, ready := 1} = Describe(Classic),
     Dead = take_test_message(Classic, Target, complete),
+
+    {#{consumed := 0}, [], _} = handle(<<"history">>, #{<<"queue">> => Source}, [], Session()),
+    Saved = #{<<"routingKeys">> => [<<"key">>], <<"properties">> => #{<<"headers">> => #{<<"tenant">> => <<"a">>}}},
+    #{headerTypes := #{<<"tenant">> := longstr}} = fields_for_saving(rebuild(Saved, <<"body">>)),
 
     Resend = #{<<"forgetDeaths">> => true, <<"routingKeys">> => [base64:encode(<<"other.key">>)],
                <<"ttl">> => 3600000, <<"arrivesNow">> => true},

@@ -24,6 +24,8 @@ type restoreFlags struct {
 	hosts, queues []string
 	// vhost is the virtual host of those queues.
 	vhost string
+	// again restores the messages of those queues even if an earlier run has restored them.
+	again bool
 	// lost confirms that the cluster in Pulumi's state no longer exists. trust accepts the risks of an
 	// archive, such as a missing signature, without a prompt.
 	lost, trust bool
@@ -46,7 +48,8 @@ With --state, only the project's files and the Pulumi state are restored, for a 
 running. The cluster is not changed, and the archive may be older than the last deployment.
 
 With --queue, the messages of the named queues are added to the running cluster instead. A queue that
-does not exist is declared, together with its bindings.
+does not exist is declared, together with its bindings. If you run the command again, it skips the
+messages that it has already added, unless the queue has been purged or deleted since.
 
 Messages that have expired since the backup are dead-lettered, as their queue would have done. The report
 accounts for every message. If any message is unaccounted for, the exit status is not 0.
@@ -70,6 +73,9 @@ them, or else random passwords.`,
   warren restore definitions.yaml`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, files []string) error {
+			if flags.again && len(flags.queues) == 0 {
+				return errors.New("--again needs --queue")
+			}
 			isDefinitions, err := backup.AreDefinitions(files)
 			if err != nil {
 				return err
@@ -104,6 +110,8 @@ them, or else random passwords.`,
 		"add the saved messages of the queue `NAME` to the running cluster (can be repeated)")
 	cmd.Flags().StringVar(&flags.vhost, "vhost", topology.DefaultVirtualHost,
 		"virtual host of the queues named by --queue")
+	cmd.Flags().BoolVar(&flags.again, "again", false,
+		"with --queue, also add the messages that an earlier run has added")
 	cmd.Flags().StringVar(&flags.image, "image", "",
 		"RabbitMQ `IMAGE` of the temporary node that reads the archive for --queue (default: the image in use "+
 			"at the time of the backup)")
@@ -225,8 +233,8 @@ func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags res
 	}
 	defer c.Close()
 	confirmTrust := func(risk string) error { return flags.confirmTrust(cmd, risk) }
-	return a.RestoreQueues(cmd.Context(), c, flags.vhost, flags.queues, confirmTrust,
-		o.restoreOptions(cmd, flags.image))
+	selection := backup.QueueSelection{VHost: flags.vhost, Names: flags.queues, Again: flags.again}
+	return a.RestoreQueues(cmd.Context(), c, selection, confirmTrust, o.restoreOptions(cmd, flags.image))
 }
 
 // restoreDefinitions declares the contents of definitions files in an empty cluster.

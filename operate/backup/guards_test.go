@@ -57,7 +57,8 @@ func TestKeepNeedsACompleteBackupToADirectory(t *testing.T) {
 
 func TestQueuesOfAnUnsignedArchiveNeedTrust(t *testing.T) {
 	distrust := func(string) error { return assert.AnError }
-	err := (&Archive{}).RestoreQueues(t.Context(), nil, "/", []string{"orders"}, distrust, RestoreOptions{})
+	err := (&Archive{}).RestoreQueues(t.Context(), nil,
+		QueueSelection{VHost: "/", Names: []string{"orders"}}, distrust, RestoreOptions{})
 	assert.ErrorIs(t, err, assert.AnError)
 }
 

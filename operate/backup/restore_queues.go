@@ -29,6 +29,16 @@ type sourceQueue struct {
 	// expire.
 	deadLetterExchange *string
 	deadLetterTargets  []string
+	// receipt lists the messages that earlier runs have restored.
+	receipt *messages.Receipt
+}
+
+// QueueSelection names the queues whose messages are restored.
+type QueueSelection struct {
+	VHost string
+	Names []string
+	// Again also restores the messages that an earlier run has restored from the same archive.
+	Again bool
 }
 
 // RestoreQueues adds the saved messages of the named queues to the queues of the same names in a running
@@ -36,11 +46,14 @@ type sourceQueue struct {
 // the nodes' disks leave room for all the messages. The archive is unpacked in temporary nodes on one of the
 // cluster's engines. An unsigned archive is restored only if confirmTrust accepts the risk.
 //
+// Messages that an earlier run has restored are skipped, unless their queue has been purged or deleted since.
+//
 // RestoreQueues returns an error unless every message is accounted for.
 func (a *Archive) RestoreQueues(
-	ctx context.Context, c *cluster.Cluster, vhost string, names []string, confirmTrust func(risk string) error,
+	ctx context.Context, c *cluster.Cluster, selection QueueSelection, confirmTrust func(risk string) error,
 	o RestoreOptions,
 ) (err error) {
+	vhost, names := selection.VHost, selection.Names
 	if !a.Signed {
 		risk := "It is not signed, and its queues and messages would be added to the running cluster."
 		if err := confirmTrust(risk); err != nil {
@@ -83,6 +96,10 @@ func (a *Archive) RestoreQueues(
 		sources = append(sources, opened...)
 	}
 
+	if err := a.openReceipts(ctx, liveBroker, sources, selection.Again); err != nil {
+		return fmt.Errorf("nothing was restored: %w", err)
+	}
+
 	// Check the capacity twice: now, so that nothing is declared if the existing queues lack room, and again
 	// afterwards. The limits of a missing queue depend on policies, so they are only known once it is
 	// declared.
@@ -104,6 +121,26 @@ func (a *Archive) RestoreQueues(
 		return err
 	}
 	return o.conclude(report)
+}
+
+// openReceipts finds out what earlier runs have restored. This must happen before any queue is declared or
+// receives messages, because that would hide that it has been deleted or purged.
+func (a *Archive) openReceipts(
+	ctx context.Context, liveBroker *messages.Broker, sources []sourceQueue, again bool,
+) (err error) {
+	archive := fmt.Sprintf("archive %s %d", a.ID, a.Began.UnixNano())
+	for i := range sources {
+		q := &sources[i]
+		if again {
+			q.receipt = messages.NewReceipt(archive, rabbitmq.QueueName(q.QueueID))
+			continue
+		}
+		q.receipt, err = liveBroker.OpenReceipt(ctx, archive, rabbitmq.QueueName(q.QueueID))
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // declareMissing declares those of the named queues that the cluster lacks, with their bindings.
@@ -218,7 +255,8 @@ func checkCapacity(ctx context.Context, liveBroker *messages.Broker, sources []s
 	var problems []error
 	var bytes int64
 	for _, q := range sources {
-		bytes += q.Bytes
+		remaining, remainingBytes := q.receipt.Remaining(q.Messages-q.TrackingEntries, q.Bytes)
+		bytes += remainingBytes
 		target, err := liveBroker.Describe(ctx, rabbitmq.QueueName(q.QueueID))
 		if errors.Is(err, messages.ErrNoQueue) {
 			continue
@@ -226,7 +264,7 @@ func checkCapacity(ctx context.Context, liveBroker *messages.Broker, sources []s
 		if err != nil {
 			return err
 		}
-		problems = append(problems, target.CheckCapacity(q.Messages, q.Bytes))
+		problems = append(problems, target.CheckCapacity(remaining, remainingBytes))
 	}
 	return errors.Join(append(problems, liveBroker.CheckResources(ctx, bytes))...)
 }
@@ -336,14 +374,26 @@ func (q sourceQueue) restore(
 	if err != nil {
 		return err
 	}
-	progress.Printf("Restoring %s of %q.", english.Plural(q.Messages, "message"), q.Name)
-	result, err := transferSaved(ctx, q.broker, name, liveBroker, target, progress)
+	remaining, _ := q.receipt.Remaining(q.Messages-q.TrackingEntries, q.Bytes)
+	result := messages.Result{Skipped: q.receipt.Handled()}
+	if remaining > 0 {
+		progress.Printf("Restoring %s of %q.", english.Plural(remaining, "message"), q.Name)
+		result, err = messages.Transfer{
+			From: q.broker, Queue: name, To: liveBroker, Receipt: q.receipt, Progress: progress,
+			Decide: func(m messages.Message) messages.Decision { return messages.Resume(target, m, time.Now()) },
+		}.Run(ctx)
+	}
 	// The saved count of a stream includes entries that are not messages.
 	count.Saved -= q.TrackingEntries
 	count.addTransfer(result)
+	count.HandledEarlier = result.Skipped
 	if err != nil {
-		return fmt.Errorf("the restore of %q stopped after %d of %s, and the queues before it were restored: %w",
-			q.Name, count.Restored+count.DeadLettered+count.Discarded, english.Plural(count.Saved, "message"), err)
+		return fmt.Errorf("the restore of %q stopped after %d of %s: %w. To continue, run the command again "+
+			"without --again", q.Name, q.receipt.Handled(), english.Plural(count.Saved, "message"), err)
+	}
+	if result.Skipped > 0 {
+		count.addNote("%d were skipped, because an earlier run has restored them. To add them once more, pass "+
+			"--again", result.Skipped)
 	}
 	for _, n := range result.Kept {
 		count.Waiting += n

@@ -39,6 +39,16 @@ func printDiagnoses(out io.Writer, diagnoses []doctor.Diagnosis) error {
 	return err
 }
 
+// printDoctorNotes writes the doctor's notes in the same form as its diagnoses.
+func printDoctorNotes(out io.Writer, notes []doctor.Diagnosis) error {
+	var text strings.Builder
+	for _, note := range notes {
+		writeDiagnosisGroup(&text, []doctor.Diagnosis{note})
+	}
+	_, err := io.WriteString(out, text.String())
+	return err
+}
+
 // groupDiagnoses groups the diagnoses that have the same name and explanation, preserving their order.
 // Groups that are only a consequence of another problem are returned separately from the root causes.
 func groupDiagnoses(diagnoses []doctor.Diagnosis) (causes, consequences [][]doctor.Diagnosis) {

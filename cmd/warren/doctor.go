@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -61,10 +62,11 @@ looks inside the nodes, one node at a time.
 			}
 
 			diagnoses := doctor.Diagnose(examination)
+			notes := doctor.Notes(examination)
 			if opts.json {
-				err = printJSON(cmd.OutOrStdout(), append([]doctor.Diagnosis{}, diagnoses...))
+				err = printJSON(cmd.OutOrStdout(), append([]doctor.Diagnosis{}, slices.Concat(diagnoses, notes)...))
 			} else {
-				err = printDiagnoses(cmd.OutOrStdout(), diagnoses)
+				err = errors.Join(printDoctorNotes(cmd.OutOrStdout(), notes), printDiagnoses(cmd.OutOrStdout(), diagnoses))
 				printDeadLetterHint(ctx, cmd.OutOrStdout(), c, examination.Status.Queues)
 			}
 			if err != nil {

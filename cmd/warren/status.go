@@ -36,9 +36,10 @@ func healthError(failures []doctor.Kind) error {
 }
 
 // exitStatusHelp explains the exit status that `warren status` and `warren doctor` have in common.
-const exitStatusHelp = `The exit status is 1 if clients are not served, if redundancy is lost,
-or if that could not be checked. Warnings, such as advice or a limit that has been reached, do
-not affect it.`
+const exitStatusHelp = `The exit status is 1 if clients are not served, if redundancy is lost, if messages are stuck without
+a dead-letter route or are dropped at RabbitMQ's default delivery limit, or if that could not be
+checked. Warnings, such as advice or a limit that has been reached, do not affect it. Neither do the
+drops that an application has asked for.`
 
 func newStatus(opts *options) *cobra.Command {
 	var watch, measureSpread, listAllQueues bool
@@ -47,11 +48,11 @@ func newStatus(opts *options) *cobra.Command {
 		Use:   "status",
 		Short: "Show the state of the nodes, queues and load balancers",
 		Long: `Show the state of the nodes, queues, load balancers and sidecars (the monitoring and keepalived
-containers), followed by any problems and firing alerts.
+containers), followed by RabbitMQ's counts of dropped messages, any problems and firing alerts.
 
 The command uses what the agents and RabbitMQ already know, so it is cheap on a large cluster. It also
-logs in as the administrator, to check that a client is served. With --watch, that check is repeated
-every 30 seconds.
+logs in as the administrator, to check that a client is served. With --watch, that check and the
+counts of dropped and stuck messages are repeated every 30 seconds.
 
 Run "warren doctor" to look inside the nodes, and for an explanation of the problems.
 

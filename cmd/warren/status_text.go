@@ -49,6 +49,9 @@ func printStatus(out io.Writer, status doctor.Status, all bool) error {
 		fmt.Fprintf(&text, "Sidecars: %d of %d running.\n", countRunningSidecars(status.Sidecars),
 			len(status.Sidecars))
 	}
+	if status.Dropped != nil && status.Dropped.String() != "" {
+		fmt.Fprintln(&text, status.Dropped)
+	}
 	writeProblems(&text, problems, all)
 	_, err := io.WriteString(out, text.String())
 	return err

@@ -99,8 +99,8 @@ func (c *Client) raftAt(ctx context.Context, node, path string) (RaftGroups, err
 }
 
 // QueueCounts contains a queue's statistics, which it reports every five seconds. Messages includes
-// Unacknowledged.
-type QueueCounts struct{ Messages, Unacknowledged, Consumers int }
+// Ready and Unacknowledged, and in a quorum queue the messages that wait for a retry or to be dead-lettered.
+type QueueCounts struct{ Messages, Ready, Unacknowledged, Consumers int }
 
 // QueueCountsPath is the path of the metrics that [ParseQueueCounts] reads. A node serves them from its own
 // tables, without asking a queue or another node.
@@ -112,6 +112,7 @@ func ParseQueueCounts(metrics string) (map[QueueName]QueueCounts, error) {
 	counts := map[QueueName]QueueCounts{}
 	for suffix, field := range map[string]func(*QueueCounts) *int{
 		"_queue_messages":         func(c *QueueCounts) *int { return &c.Messages },
+		"_queue_messages_ready":   func(c *QueueCounts) *int { return &c.Ready },
 		"_queue_messages_unacked": func(c *QueueCounts) *int { return &c.Unacknowledged },
 		"_queue_consumers":        func(c *QueueCounts) *int { return &c.Consumers },
 	} {

@@ -37,3 +37,15 @@ func (c *Cluster) QueueCounts(
 	}
 	return rabbitmq.ParseQueueCounts(metrics)
 }
+
+// dropsTimeout is longer than other timeouts, because the node also sums up the metrics of all its queues.
+const dropsTimeout = 15 * time.Second
+
+// Drops returns the number of messages that a node has dropped since it started.
+func (c *Cluster) Drops(ctx context.Context, node topology.NodeOutput) (rabbitmq.Drops, error) {
+	metrics, err := c.Metrics(ctx, node, dropsTimeout, rabbitmq.DropsPath)
+	if err != nil {
+		return rabbitmq.Drops{}, err
+	}
+	return rabbitmq.ParseDrops(metrics)
+}

@@ -32,6 +32,8 @@ type Diagnosis struct {
 	// Consequence is true if the problem is explained by another diagnosis, and should disappear when that one
 	// is fixed.
 	Consequence bool `json:"consequence"`
+	// Dropped is only set in the note about dropped messages.
+	Dropped *Drops `json:"dropped,omitempty"`
 }
 
 // Diagnose returns a diagnosis for each problem in the examination. Causes come before their consequences.

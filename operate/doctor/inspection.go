@@ -23,6 +23,8 @@ type inspection struct {
 	Groups []raftGroup
 	// Queues lists the queues that the node leads, and that reject messages when they are full.
 	Queues []queueLoad
+	// Stuck lists the queues that the node leads, and that cannot get rid of their dead letters.
+	Stuck []stuckQueue
 	// Crashed lists the classic queues without a process.
 	Crashed []plan.QueueID
 	// Deleted lists the quorum queues of which the node is known to have no data.
@@ -109,16 +111,15 @@ func (c *serviceCheck) inspectNodes(ctx context.Context) {
 
 // inspect returns what the checks have found inside a node, and records the checks that did not finish.
 func (c *serviceCheck) inspect(ctx context.Context, n NodeStatus) (found inspection) {
-	var calls []erlang.Call
-	var results []any
+	var checks []insideCheck
 	check := func(function string, result any) {
-		calls = append(calls, erlang.Doctor(function, nil))
-		results = append(results, result)
+		checks = append(checks, insideCheck{function: function, result: result})
 	}
 	check("hung_processes", &found.Processes)
 	check("missing_processes", &found.Missing)
 	check("stalled_groups", &found.Groups)
 	check("limited_queues", &found.Queues)
+	check("stuck_dead_letters", &found.Stuck)
 	check("crashed_queues", &found.Crashed)
 	check("deleted_replicas", &found.Deleted)
 	check("clients", &found.Clients)
@@ -129,7 +130,22 @@ func (c *serviceCheck) inspect(ctx context.Context, n NodeStatus) (found inspect
 	if n.shortOfMemory() || n.shortOfDisk() {
 		check("sizes", &found.Sizes) // This reads the directories of all queues.
 	}
+	c.runInside(ctx, n, checks)
+	return found
+}
 
+// insideCheck is a function in warren_doctor.erl, with its argument and the variable that receives its result.
+type insideCheck struct {
+	function         string
+	argument, result any
+}
+
+// runInside makes checks inside a node, and records those that did not finish.
+func (c *serviceCheck) runInside(ctx context.Context, n NodeStatus, checks []insideCheck) {
+	var calls []erlang.Call
+	for _, check := range checks {
+		calls = append(calls, erlang.Doctor(check.function, check.argument))
+	}
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	answers, err := erlang.RunAll(ctx, c.cluster.RabbitMQ().Evaluator(n.NodeName), calls...)
@@ -137,9 +153,8 @@ func (c *serviceCheck) inspect(ctx context.Context, n NodeStatus) (found inspect
 		c.couldNot("look inside %s: %.300v", n.Name, err)
 	}
 	for i, answer := range answers {
-		if err := answer.Decode(results[i]); err != nil {
+		if err := answer.Decode(checks[i].result); err != nil {
 			c.couldNot("complete a check inside %s: %.300v", n.Name, err)
 		}
 	}
-	return found
 }

@@ -166,6 +166,7 @@ func observeStatus(ctx context.Context, c *cluster.Cluster, detail observe.Detai
 	status.setState(state, queuesErr)
 	for i, n := range status.Nodes {
 		status.addCounts(n, counts[i])
+		status.Nodes[i].withholdsMessages = status.withholdsMessages(n, counts[i])
 	}
 	return status, nil
 }
@@ -184,6 +185,13 @@ func (s *Status) addCounts(n NodeStatus, counts queueCounts) {
 			q.Consumers = plan.Known(reported.Consumers)
 		}
 	}
+}
+
+func (s *Status) withholdsMessages(n NodeStatus, counts queueCounts) bool {
+	return slices.ContainsFunc(s.Queues, func(q plan.Queue) bool {
+		c := counts[rabbitmq.QueueName(q.QueueID)]
+		return q.Type == plan.Quorum && string(q.Leader) == n.NodeName && c.Messages > c.Ready+c.Unacknowledged
+	})
 }
 
 func observeLoadBalancer(

@@ -34,6 +34,8 @@ const (
 	Failure Severity = "failure"
 	// Warning means anything else that is worth knowing, such as advice or a limit that has been reached.
 	Warning Severity = "warning"
+	// Note is the severity of the results of [Notes], which are not problems.
+	Note Severity = "note"
 )
 
 // Problem is something that is wrong with a cluster.

@@ -345,7 +345,8 @@ func allKinds() []Kind {
 		kindsOf(serverRules), kindsOf(certificateRules), kindsOf(sidecarRules),
 		kindsOf(featureRules), kindsOf(agentRules), kindsOf(clientRules), kindsOf(processRules),
 		kindsOf(groupRules), kindsOf(inspectionRules), kindsOf(loadRules), kindsOf(deliveryRules),
-		kindsOf(publisherRules), kindsOf(logRules), kindsOf(uncheckedRules))
+		kindsOf(publisherRules), kindsOf(logRules), kindsOf(uncheckedRules), kindsOf(stuckRules),
+		kindsOf(defaultLimitRules))
 }
 
 func TestQueuesInJSON(t *testing.T) {

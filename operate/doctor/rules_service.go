@@ -43,11 +43,15 @@ func (s *Status) serviceProblems() (problems []Problem) {
 		for _, q := range inside.Queues {
 			problems = applyRules(problems, s, loadRules, q, problemOfQueue(q.QueueID))
 		}
+		for _, q := range inside.Stuck {
+			problems = applyRules(problems, s, stuckRules, q, problemOfQueue(q.QueueID))
+		}
 		for _, c := range inside.Starved {
 			problems = applyRules(problems, s, deliveryRules, onNode[idleConsumer]{n, c},
 				problemOfQueue(c.QueueID))
 		}
 	}
+	problems = applyRules(problems, s, defaultLimitRules, s.service.deliveryLimits, Problem{})
 	for _, f := range s.service.failures {
 		problems = applyRules(problems, s, clientRules, f, Problem{Subject: f.endpoint})
 	}

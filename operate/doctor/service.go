@@ -26,7 +26,8 @@ const (
 )
 
 // Check is like [Observe], but also checks whether a client is served: it logs in as the administrator on
-// each node and each load balancer. Unlike [Examine], it does not look inside the nodes.
+// each node and each load balancer. It also counts the dropped messages, and those that are stuck in
+// dead-lettering. Unlike [Examine], it does not look for anything else inside the nodes.
 func Check(ctx context.Context, c *cluster.Cluster) (Status, error) {
 	return (&Watcher{Cluster: c}).Check(ctx)
 }
@@ -51,7 +52,12 @@ func (w *Watcher) Check(ctx context.Context) (Status, error) {
 	defer w.mu.Unlock()
 	if time.Since(w.checkedAt) >= recheckInterval {
 		check := serviceCheck{cluster: w.Cluster, status: &status}
-		check.connect(ctx, nil)
+		var wg sync.WaitGroup
+		wg.Go(func() { check.connect(ctx, nil) })
+		wg.Go(func() { check.countDrops(ctx) })
+		wg.Go(func() { check.findStuckQueues(ctx) })
+		wg.Wait()
+		check.findDeliveryLimits(ctx)
 		if ctx.Err() != nil {
 			return status, context.Cause(ctx)
 		}
@@ -61,8 +67,8 @@ func (w *Watcher) Check(ctx context.Context) (Status, error) {
 	return status, nil
 }
 
-// service contains the results of the checks of whether clients are served. [Check] only fills in failures
-// and unchecked.
+// service contains the results of the checks of whether clients are served. [Check] leaves out the results
+// from the logs, and most of those from inside the nodes.
 type service struct {
 	failures []clientFailure
 	// inspections contains the results of warren_doctor.erl, by the name of the node.
@@ -72,6 +78,11 @@ type service struct {
 	outOfDescriptors []string
 	// withoutLogs lists the nodes whose Docker engine is configured to keep no log that it can return.
 	withoutLogs []string
+	drops       *Drops
+	// dropsAtLimit counts the drops at a delivery limit, by the name of the node.
+	dropsAtLimit map[string]int64
+	// deliveryLimits is only set if messages have been dropped at a delivery limit.
+	deliveryLimits deliveryLimits
 	// unchecked describes each check that could not be made, with the reason.
 	unchecked []string
 }
@@ -79,6 +90,7 @@ type service struct {
 // setService adds the results of the service checks to the status.
 func (s *Status) setService(checked service) {
 	s.service = checked
+	s.Dropped = checked.drops
 	s.service.unchecked = slices.Clone(checked.unchecked)
 	for _, n := range s.Nodes {
 		if reason := s.agentGap(n); reason != "" {
@@ -127,12 +139,14 @@ func checkService(ctx context.Context, c *cluster.Cluster, s *Status) service {
 	var wg sync.WaitGroup
 	wg.Go(func() { check.connect(ctx, c.Outputs().Users) })
 	wg.Go(func() { check.inspectNodes(ctx) })
+	wg.Go(func() { check.countDrops(ctx) })
 	for _, n := range s.Nodes {
 		if n.AMQP {
 			wg.Go(func() { check.readLog(ctx, n) })
 		}
 	}
 	wg.Wait()
+	check.findDeliveryLimits(ctx)
 	return check.service
 }
 

@@ -137,6 +137,15 @@ func serviceDiagnosisTests() []diagnosisTest {
 		{"process-hung", "rabbit2", "\n#   docker restart", hung(hungProcess{Queue: haQueue})},
 		{"process-hung", "rabbit2", ").'\n# Check whether", hung(hungProcess{Suspended: true})},
 		{"queue-full", "dead-letter", "warren declare", load(queueLoad{DeadLettered: 5})},
+		{"dead-letters-stuck", "leads to no queue", "list_bindings",
+			insideRabbit2(inspection{Stuck: []stuckQueue{{QueueID: haQueue, Messages: 3}}})},
+		{"dead-letters-stuck", "full or unavailable: dead", "warren declare",
+			insideRabbit2(inspection{Stuck: []stuckQueue{{haQueue, 3, []string{"dead"}}}})},
+		{"dropped-at-default-limit", "ha_queue", "list_operator_policies", func(e *examinationFixture) {
+			e.Status.Dropped = &Drops{}
+			e.Status.Dropped.DeliveryLimit = 3
+			e.Status.service.deliveryLimits.byDefault = []plan.QueueID{haQueue}
+		}},
 		{"queue-not-delivering", "ha_queue", "close_connection",
 			insideRabbit2(inspection{Starved: []idleConsumer{{QueueID: haQueue}}})},
 		{"publisher-stuck", "flow control", "close_connection",

@@ -21,6 +21,8 @@ type Status struct {
 	// listed, QueuesError contains the reason.
 	Queues      Queues `json:"queues"`
 	QueuesError string `json:"queuesError,omitempty"`
+	// Dropped is nil unless the status comes from [Check] or [Examine].
+	Dropped *Drops `json:"dropped,omitempty"`
 	// ConnectionMax is the connection limit of each node, or 0 if it is unknown.
 	ConnectionMax int `json:"connectionMax"`
 
@@ -103,6 +105,9 @@ type NodeStatus struct {
 	// probeFailed is true if runProbe, which inspects the node from inside its container, has failed, for
 	// example because the Docker engine was too busy. CookieDigest is unknown in that case.
 	probeFailed bool
+	// withholdsMessages is true if the node leads a quorum queue with messages that are neither ready nor
+	// unacknowledged.
+	withholdsMessages bool
 
 	// Drained is true if the node is in maintenance mode. A drained node does not even serve its management
 	// API, so this information comes from its peers.

@@ -7,7 +7,7 @@
 
 -export([hung_processes/1, missing_processes/1, stalled_groups/1, deleted_replicas/1, limited_queues/1,
          crashed_queues/1, sizes/1, clients/1, stuck_publishers/1, starved_consumers/1, redelivery_loops/1,
-         broken_links/1, self_test/1]).
+         stuck_dead_letters/1, drops_seen_for/1, broken_links/1, self_test/1]).
 
 -series_specific([{ra, key_metrics, 1}, rabbit_shovel_status, rabbit_federation_status]).
 
@@ -20,6 +20,8 @@
 -define(RESTART_TIME, 3000).
 %% A redelivery loop has at least one redelivery per second, for this many seconds.
 -define(LOOP_SECONDS, 2).
+%% How long a dead-letter queue may take to confirm a message.
+-define(CONFIRM_TIME, 30000).
 %% The time between two looks at a suspect.
 -define(INTERVAL, 500).
 
@@ -193,6 +195,56 @@ limit(Queue, Key) ->
     case rabbit_queue_type_util:args_policy_lookup(Key, fun min/2, Queue) of
         Limit when is_integer(Limit) -> Limit;
         _ -> -1
+    end.
+
+%% stuck_dead_letters returns the quorum queues that this node leads, and whose messages wait for a dead-letter
+%% target. Each such queue has a worker that forwards a few messages at a time, and is only asked if it has any.
+-spec stuck_dead_letters(term()) -> [map()].
+stuck_dead_letters(_) ->
+    Now = os:system_time(millisecond),
+    [
+        (name(Queue))#{messages => Waiting, targets => blocking_targets(Stuck)}
+     || Queue <- list(rabbit_quorum_queue), leader_node(Queue) =:= node(),
+        Waiting <- [metric(Queue, messages_dlx)], Waiting > 0,
+        [_ | _] = Stuck <- [[Pending || Pending <- pending_dead_letters(Queue), is_stuck(Pending, Now)]]
+    ].
+
+%% The worker monitors its queue's leader. Its status omits the messages themselves. Either can stop at any moment.
+-spec pending_dead_letters(amqqueue:amqqueue()) -> [map()].
+pending_dead_letters(Queue) ->
+    Name = amqqueue:get_name(Queue),
+    try
+        [
+            Pending
+         || Leader <- [local_process(Queue)], is_pid(Leader),
+            {_, Monitors} <- [process_info(Leader, monitored_by)],
+            Pid <- lists:usort(Monitors), is_pid(Pid), node(Pid) =:= node(), module(Pid) =:= rabbit_fifo_dlx_worker,
+            {status, _, _, [_, _, _, _, Sections]} <- [sys:get_status(Pid, ?PATIENCE)],
+            {data, [{"State", #{queue_ref := Source, pendings := Pendings}}]} <- Sections, Source =:= Name,
+            Pending <- maps:values(Pendings)
+        ]
+    catch
+        exit:{Reason, _} when Reason =/= timeout -> []
+    end.
+
+%% A message that no queue is about to confirm has no route, or has been refused.
+-spec is_stuck(map(), integer()) -> boolean().
+is_stuck(#{unsettled := Unsettled, consumed_at := Since}, Now) -> Unsettled =:= [] orelse Now - Since > ?CONFIRM_TIME.
+
+%% blocking_targets returns no targets if any message has no route.
+-spec blocking_targets([map()]) -> [binary()].
+blocking_targets(Stuck) ->
+    Targets = [Unsettled ++ Rejected || #{unsettled := Unsettled, rejected := Rejected} <- Stuck],
+    lists:usort([Name || not lists:member([], Targets), {resource, _, queue, Name} <- lists:append(Targets)]).
+
+%% drops_seen_for returns the seconds since it was first called with this count of dropped messages. Like RabbitMQ's
+%% counter, its note is in the node's memory.
+-spec drops_seen_for(non_neg_integer()) -> non_neg_integer().
+drops_seen_for(Count) ->
+    Now = erlang:monotonic_time(second),
+    case application:get_env(?MODULE, drops) of
+        {ok, {Count, Since}} -> Now - Since;
+        _ -> ok = application:set_env(?MODULE, drops, {Count, Now}), 0
     end.
 
 %% A classic queue whose process was killed can still be listed as running.
@@ -375,7 +427,7 @@ text(Format, Arguments) -> unicode:characters_to_binary(io_lib:format(Format, Ar
 
 self_test(#{classic := #{<<"vhost">> := VHost, <<"name">> := Name}}) ->
     Checks = [hung_processes, missing_processes, stalled_groups, deleted_replicas, limited_queues, crashed_queues,
-              clients, stuck_publishers, starved_consumers, redelivery_loops, broken_links],
+              clients, stuck_publishers, starved_consumers, redelivery_loops, stuck_dead_letters, broken_links],
     [] = [{Check, Answer} || Check <- Checks, Answer <- [warren_budget:call(?MODULE, Check, null)],
                              Answer =/= {ok, <<"[]">>}],
     [_ | _] = [Size || #{disk := Disk, memory := Memory} = Size <- sizes(null), Disk > 0, Memory > 0],

@@ -145,9 +145,9 @@ func newDeadLettersLoad(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "load FILE",
 		Short: "Put saved messages back into the queue that they were deleted from",
-		Long: `Add the messages in a file that "warren dead-letters delete --save" has written to the queue that they
-were deleted from, or to the queue given by --queue. They keep their bodies, routing keys, properties and
-headers. No message is added unless all of them are valid and fit into the queue.
+		Long: `Add the messages in a file that "warren dead-letters delete --save" has written to the queue
+that they were deleted from, or to the queue given by --queue. They keep their bodies, routing keys,
+properties and headers. No message is added unless all of them are valid and fit into the queue.
 
 If you run the command again with the same file, it skips the messages that it has already added, unless
 they have been purged or deleted since.`,

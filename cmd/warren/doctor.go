@@ -66,7 +66,8 @@ looks inside the nodes, one node at a time.
 			if opts.json {
 				err = printJSON(cmd.OutOrStdout(), append([]doctor.Diagnosis{}, slices.Concat(diagnoses, notes)...))
 			} else {
-				err = errors.Join(printDoctorNotes(cmd.OutOrStdout(), notes), printDiagnoses(cmd.OutOrStdout(), diagnoses))
+				err = errors.Join(printDoctorNotes(cmd.OutOrStdout(), notes),
+					printDiagnoses(cmd.OutOrStdout(), diagnoses))
 				printDeadLetterHint(ctx, cmd.OutOrStdout(), c, examination.Status.Queues)
 			}
 			if err != nil {

@@ -36,10 +36,10 @@ func healthError(failures []doctor.Kind) error {
 }
 
 // exitStatusHelp explains the exit status that `warren status` and `warren doctor` have in common.
-const exitStatusHelp = `The exit status is 1 if clients are not served, if redundancy is lost, if messages are stuck without
-a dead-letter route or are dropped at RabbitMQ's default delivery limit, or if that could not be
-checked. Warnings, such as advice or a limit that has been reached, do not affect it. Neither do the
-drops that an application has asked for.`
+const exitStatusHelp = `The exit status is 1 if clients are not served, if redundancy is lost,
+if messages are stuck without a dead-letter route or were recently dropped at RabbitMQ's default
+delivery limit, or if that could not be checked. Warnings, such as advice or a limit that has been
+reached, do not affect it. Neither do the drops that an application has asked for.`
 
 func newStatus(opts *options) *cobra.Command {
 	var watch, measureSpread, listAllQueues bool

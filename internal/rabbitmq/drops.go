@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// Drops counts the messages that a node has dropped since it started, by cause. It omits the messages of queues
-// that have a dead-letter exchange.
+// Drops counts the messages that a node has dropped since it started, by cause. It omits the messages of
+// queues that have a dead-letter exchange.
 type Drops struct {
 	// Unroutable messages matched no queue, and were published without the mandatory flag.
 	Unroutable int64 `json:"unroutable"`
@@ -27,7 +27,8 @@ func (d *Drops) Add(other Drops) {
 	d.DeliveryLimit += other.DeliveryLimit
 }
 
-// DropsPath is the path of the metrics that [ParseDrops] reads. No other interface has the node's global counters.
+// DropsPath is the path of the metrics that [ParseDrops] reads. No other interface has the node's global
+// counters.
 // See https://www.rabbitmq.com/docs/prometheus#global-counters.
 const DropsPath = "/metrics"
 

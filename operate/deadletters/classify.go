@@ -30,8 +30,8 @@ const (
 const (
 	neverDeadLettered = "they were never dead-lettered"
 	beingRetried      = "they are being retried"
-	maybeDelayed      = "they expired in what may be a delay queue. If they are dead letters, select them with " +
-		"--queue and --reason expired"
+	maybeDelayed      = "they expired in what may be a delay queue. If they are dead letters, select them " +
+		"with --queue and --reason expired"
 	republished = "a client published them, so their x-death header proves nothing"
 )
 
@@ -79,8 +79,8 @@ func (c *classifier) kindOf(m messages.Message) kind {
 var deadLetterName = regexp.MustCompile(`(?i)dead.?letter|(^|[^a-z])(dl[qx]([^a-z]|$)|dead$)`)
 
 // isDeadLetterQueueFor reports whether the messages that have expired in a source queue are dead letters. A
-// work queue behind a delay queue has the same settings as a dead-letter queue behind a work queue with a TTL,
-// so this needs further evidence.
+// work queue behind a delay queue has the same settings as a dead-letter queue behind a work queue with a
+// TTL, so this needs further evidence.
 func (c *classifier) isDeadLetterQueueFor(source string) bool {
 	if c.isConsumed[source] {
 		return true

@@ -41,7 +41,9 @@ func TestOnlyDeadLettersAreAccepted(t *testing.T) {
 	retried := died("w.retry", "expired")
 	retried.Properties = settings{"headers": settings{"x-first-death-queue": "w"}}
 
-	plain := func(name string) messages.Queue { return messages.Queue{QueueName: rabbitmq.QueueName{Name: name}} }
+	plain := func(name string) messages.Queue {
+		return messages.Queue{QueueName: rabbitmq.QueueName{Name: name}}
+	}
 	routed := func(name string, key *string, ttl *time.Duration) messages.Queue {
 		q := plain(name)
 		q.DeadLetterExchange, q.DeadLetterRoutingKey, q.MessageTTL = new(""), key, ttl
@@ -68,8 +70,10 @@ func TestOnlyDeadLettersAreAccepted(t *testing.T) {
 			queue: routed("w", new("w.retry"), nil), named: true, reason: "expired", head: head{delayed},
 			want: beingRetried,
 		},
-		"in a delay queue":       {queue: routed("w.retry", nil, second), head: head{rejected}, want: beingRetried},
-		"in the first of two":    {queue: routed("x", new("later"), second), head: head{rejected}, want: beingRetried},
+		"in a delay queue": {queue: routed("w.retry", nil, second), head: head{rejected}, want: beingRetried},
+		"in the first of two": {
+			queue: routed("x", new("later"), second), head: head{rejected}, want: beingRetried,
+		},
 		"waiting for an archive": {queue: routed("x", new("archive"), second), head: head{rejected}},
 		"with a manual way back": {queue: routed("x", new("w"), nil), head: head{rejected}},
 
@@ -79,8 +83,12 @@ func TestOnlyDeadLettersAreAccepted(t *testing.T) {
 		"expired, other name":     {queue: plain("deadlines"), head: head{delayed}, want: maybeDelayed},
 		"expired, among failures": {queue: plain("x"), head: head{delayed, rejected}},
 		"expired in a work queue": {queue: plain("x"), consumed: true, head: head{delayed, ordinary}},
-		"expired, among work":     {queue: plain("w"), named: true, head: head{delayed, ordinary}, want: maybeDelayed},
-		"expired, asked for":      {queue: plain("w"), named: true, reason: "expired", head: head{delayed, ordinary}},
+		"expired, among work": {
+			queue: plain("w"), named: true, head: head{delayed, ordinary}, want: maybeDelayed,
+		},
+		"expired, asked for": {
+			queue: plain("w"), named: true, reason: "expired", head: head{delayed, ordinary},
+		},
 	} {
 		c := classifier{
 			queue: test.queue, routes: known, named: test.named, counts: map[kind]int{}, isConsumed: map[string]bool{},

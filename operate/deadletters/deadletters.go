@@ -272,8 +272,8 @@ func keysAtDeath(m messages.Message) []string {
 
 // Delete passes a summary of the selected dead letters to confirm. If confirm returns nil, it deletes the
 // messages in that summary, which it recognizes by their content. If saveFile is not empty, each message is
-// first appended to that file as a line of JSON. Selected messages that are not dead letters stay in the queue,
-// and are counted in [messages.Result.Kept].
+// first appended to that file as a line of JSON. Selected messages that are not dead letters stay in the
+// queue, and are counted in [messages.Result.Kept].
 func (q Queue) Delete(
 	ctx context.Context, s Selection, saveFile string, confirm func([]Group) error,
 ) (messages.Result, error) {

@@ -109,7 +109,9 @@ func (l Loader) Load(ctx context.Context) (messages.Result, error) {
 }
 
 // check returns the queues that the file's messages go to, and the size of the file.
-func (l Loader) check(ctx context.Context, file *os.File) (map[rabbitmq.QueueName]*destination, int64, error) {
+func (l Loader) check(
+	ctx context.Context, file *os.File,
+) (map[rabbitmq.QueueName]*destination, int64, error) {
 	destinations := map[rabbitmq.QueueName]*destination{}
 	content := sha256.New()
 	err := l.readBatches(ctx, io.TeeReader(file, content), "Checked",
@@ -237,5 +239,6 @@ func (l Loader) parseLine(number int, line []byte) (messages.Saved, error) {
 }
 
 func (l Loader) invalidLine(number int, cause error) error {
-	return fmt.Errorf("line %d of %s is not a saved message: %w. Correct or remove the line", number, l.Path, cause)
+	return fmt.Errorf("line %d of %s is not a saved message: %w. Correct or remove the line", number,
+		l.Path, cause)
 }

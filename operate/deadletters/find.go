@@ -91,8 +91,8 @@ func (q *Queue) detect(ctx context.Context, candidate candidate) bool {
 		return true
 	}
 	if c.counts[expired] > 0 && c.counts[published] == 0 {
-		q.Progress.Printf("Skipped %s, whose messages expired in what may be a delay queue. If it is a dead-letter "+
-			"queue, name it with --queue.", c.queue)
+		q.Progress.Printf("Skipped %s, whose messages expired in what may be a delay queue. If it is a "+
+			"dead-letter queue, name it with --queue.", c.queue)
 	}
 	return false
 }

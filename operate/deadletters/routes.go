@@ -30,8 +30,8 @@ func routeOf(q rabbitmq.Queue) route {
 }
 
 // mayMatch reports whether messages on this route could match a binding of its exchange. The type of the
-// exchange is not known here, so a binding may match if the key varies by message, or if the binding looks like
-// one of a fanout exchange (an empty key) or of a topic exchange (wildcards).
+// exchange is not known here, so a binding may match if the key varies by message, or if the binding looks
+// like one of a fanout exchange (an empty key) or of a topic exchange (wildcards).
 func (r route) mayMatch(b binding) bool {
 	return r.key == nil || r.key == b.RoutingKey || b.RoutingKey == "" || strings.ContainsAny(b.RoutingKey, "#*")
 }
@@ -56,8 +56,8 @@ func newRoutes(queues []rabbitmq.Queue, bindings []binding) routes {
 	return r
 }
 
-// readRoutes takes the bindings from the exported definitions, because RabbitMQ 4.3 sends those piece by piece,
-// whereas it needs 100 MiB of memory to build the management API's list of 15,000 bindings.
+// readRoutes takes the bindings from the exported definitions, because RabbitMQ 4.3 sends those piece by
+// piece, whereas it needs 100 MiB of memory to build the management API's list of 15,000 bindings.
 func readRoutes(ctx context.Context, c *cluster.Cluster) (routes, error) {
 	return cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (routes, error) {
 		queues, err := c.RabbitMQ().Queues(ctx, node.NodeName)

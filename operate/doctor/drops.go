@@ -103,8 +103,8 @@ type deliveryLimits struct {
 	isRecent bool
 }
 
-// recentDrops is how long drops at the default delivery limit count as a failure. RabbitMQ does not record when
-// they have happened, so the time starts when a check first sees them.
+// recentDrops is how long drops at the default delivery limit count as a failure. RabbitMQ does not record
+// when they have happened, so the time starts when a check first sees them.
 const recentDrops = time.Hour
 
 // findDeliveryLimits finds the queues that can have dropped messages at a delivery limit, if countDrops has
@@ -141,7 +141,8 @@ func (c *serviceCheck) findDeliveryLimits(ctx context.Context) {
 const unreachableLimit = 1_000_000
 
 // deliveryLimitsOf works from the queues' arguments and their effective policies, which include the operator
-// policies. A negative value in one of them removes the default limit, but not a limit that the other one states.
+// policies. A negative value in one of them removes the default limit, but not a limit that the other one
+// states.
 func deliveryLimitsOf(queues []rabbitmq.Queue) (limits deliveryLimits) {
 	isLimit := func(value any) bool {
 		limit, isNumber := value.(float64)
@@ -159,8 +160,8 @@ func deliveryLimitsOf(queues []rabbitmq.Queue) (limits deliveryLimits) {
 	return limits
 }
 
-// defaultLimitRules only apply while queues have the default limit. They therefore stop when the cause has been
-// fixed, although the counters keep their values.
+// defaultLimitRules only apply while queues have the default limit. They therefore stop when the cause has
+// been fixed, although the counters keep their values.
 var defaultLimitRules = []rule[deliveryLimits]{
 	{
 		kind: "dropped-at-default-limit", skipsRemainingRules: true,
@@ -181,14 +182,14 @@ func (s *Status) describeDefaultLimit(limits deliveryLimits) string {
 	if s.Dropped == nil || s.Dropped.DeliveryLimit == 0 || len(limits.byDefault) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("RabbitMQ has dropped %s at a delivery limit, and these queues have its default limit and "+
-		"no dead-letter exchange: %s", english.Plural(int(s.Dropped.DeliveryLimit), "message"),
+	return fmt.Sprintf("RabbitMQ has dropped %s at a delivery limit, and these queues have its default "+
+		"limit and no dead-letter exchange: %s", english.Plural(int(s.Dropped.DeliveryLimit), "message"),
 		plan.QueueList(limits.byDefault))
 }
 
 func explainDefaultLimit(e *Examination, limits deliveryLimits) (string, []string) {
-	explanation := "By default, a quorum queue drops a message that has failed more than 20 times, for example " +
-		"while its consumer's database is down. The dropped messages cannot be brought back."
+	explanation := "By default, a quorum queue drops a message that has failed more than 20 times, for " +
+		"example while its consumer's database is down. The dropped messages cannot be brought back."
 	return explanation, []string{
 		"# A deployment removes the default limit with an operator policy:", e.upCommand(),
 		"# Only one operator policy applies to a queue. If that is one of your own, add delivery-limit: -1 to it:",
@@ -206,8 +207,8 @@ type stuckQueue struct {
 	Targets []string
 }
 
-// findStuckQueues only looks inside a node if one of the node's queues has messages that are neither ready nor
-// unacknowledged.
+// findStuckQueues only looks inside a node if one of the node's queues has messages that are neither ready
+// nor unacknowledged.
 func (c *serviceCheck) findStuckQueues(ctx context.Context) {
 	if c.status.isDisabled(topology.FeatureInspection) {
 		return
@@ -248,9 +249,9 @@ var stuckRules = []rule[stuckQueue]{
 }
 
 func explainStuckQueue(e *Examination, q stuckQueue) (string, []string) {
-	explanation := "The queue dead-letters at least once, so it keeps each message until a dead-letter queue has " +
-		"confirmed it. No consumer can receive these messages, and they count towards the queue's length limit. " +
-		"Purging the queue or changing its dead-letter strategy deletes them."
+	explanation := "The queue dead-letters at least once, so it keeps each message until a dead-letter " +
+		"queue has confirmed it. No consumer can receive these messages, and they count towards the queue's " +
+		"length limit. Purging the queue or changing its dead-letter strategy deletes them."
 	return explanation, append(e.redeclareCommands(),
 		"# The dead-letter exchange needs a binding to a running queue with room. RabbitMQ retries within minutes.",
 		dockerExec(e.anyNode(), "rabbitmqctl", "list_bindings", "--vhost", q.VHost))

@@ -26,7 +26,8 @@ rabbitmq_global_messages_dead_lettered_delivery_limit_total{dead_letter_strategy
 	assert.Empty(t, status.Problems())
 	notes := Notes(Examination{Status: status})
 	require.Len(t, notes, 1)
-	assert.Equal(t, "Messages dropped since the nodes started: 3 unroutable, 4 expired, 5 over a delivery limit.",
+	assert.Equal(t,
+		"Messages dropped since the nodes started: 3 unroutable, 4 expired, 5 over a delivery limit.",
 		notes[0].Summary)
 
 	status.service.deliveryLimits.byDefault = []plan.QueueID{{VHost: "/", Name: "jobs"}}

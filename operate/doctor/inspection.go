@@ -134,7 +134,8 @@ func (c *serviceCheck) inspect(ctx context.Context, n NodeStatus) (found inspect
 	return found
 }
 
-// insideCheck is a function in warren_doctor.erl, with its argument and the variable that receives its result.
+// insideCheck is a function in warren_doctor.erl, with its argument and the variable that receives its
+// result.
 type insideCheck struct {
 	function         string
 	argument, result any

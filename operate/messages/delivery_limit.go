@@ -21,8 +21,8 @@ import (
 // requeue counts towards the delivery limit. From 4.3 on, a requeue does not count, but a dead-lettered
 // message keeps the count of failed deliveries from its previous queue. It may therefore already be over
 // the limit, in which case it is dropped when it is requeued. To prevent this, a queue with the default
-// limit gets a higher limit for the duration of a transfer. The limit is the one that the queue itself reports,
-// so nothing is raised for a queue from which a policy has removed the limit with -1.
+// limit gets a higher limit for the duration of a transfer. The limit is the one that the queue itself
+// reports, so nothing is raised for a queue from which a policy has removed the limit with -1.
 const (
 	// SafeDeliveryLimit is the threshold at or above which a delivery limit counts as safe, because no message
 	// is expected to be delivered that often.

@@ -29,7 +29,7 @@ type Receipt struct {
 
 // receiptRecord is the stored form of a receipt.
 type receiptRecord struct {
-	// Done contains the positions of the messages that have been handled.
+	// Done contains the positions of the messages that have been added to a queue.
 	Done positions `json:"done"`
 	// Queues lists the queues that have received messages, by name. Besides the destination, these are the
 	// dead-letter targets of the messages that had expired.
@@ -130,9 +130,9 @@ func (b *Broker) hasLost(
 	return added.isLost(at, q, head, history), nil
 }
 
-// isLost decides whether messages have been purged or deleted. RabbitMQ does not record a purge, so they count
-// as lost if they are not in the queue any more, and have neither been consumed nor expired. head contains
-// the first ready messages of q.
+// isLost decides whether messages have been purged or deleted. RabbitMQ does not record a purge, so they
+// count as lost if they are not in the queue any more, and have neither been consumed nor expired. head
+// contains the first ready messages of q.
 func (a addition) isLost(at int64, q Queue, head []Message, history queueHistory) bool {
 	isSameQueue := history.Incarnation == a.Incarnation
 	if q.Type == topology.StreamQueue {
@@ -155,8 +155,8 @@ func (a addition) isLost(at int64, q Queue, head []Message, history queueHistory
 	return unaccounted > 0 && !haveExpired
 }
 
-// peek returns the first few ready messages of a queue, and leaves them there. It reads more than one, because
-// newer messages can be ahead if they have a higher priority.
+// peek returns the first few ready messages of a queue, and leaves them there. It reads more than one,
+// because newer messages can be ahead if they have a higher priority.
 func (b *Broker) peek(ctx context.Context, q Queue) ([]Message, error) {
 	const maxPeeked = 32
 	if q.Ready == 0 || q.Type == topology.StreamQueue {
@@ -212,11 +212,12 @@ func (r *Receipt) addTargets(ctx context.Context, b *Broker, batch []*batchItem)
 	return nil
 }
 
-// after returns the record with those messages of a batch that are neither kept nor unconfirmed.
+// after returns the record with those messages of a batch that their targets have confirmed. A discarded
+// message is not listed, because its dead-letter route may have been repaired by the next run.
 func (r receiptRecord) after(batch []*batchItem, queues queueSet) receiptRecord {
 	r.Done, r.Queues = slices.Clone(r.Done), maps.Clone(r.Queues)
 	for _, item := range batch {
-		if item.action == keep || item.unconfirmed {
+		if len(item.targets) == 0 || item.unconfirmed {
 			continue
 		}
 		r.Done = r.Done.with(item.position)

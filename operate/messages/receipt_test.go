@@ -32,13 +32,15 @@ func TestAddedMessagesAreOnlyLostIfNothingAccountsForThem(t *testing.T) {
 	}{
 		"still there":             {Queue{Ready: 100}, old, queueHistory{Incarnation: 1}, false},
 		"partly there, restarted": {Queue{Ready: 10}, old, queueHistory{Incarnation: 2}, false},
-		"consumed":                {Queue{Unacknowledged: 10}, nil, queueHistory{Incarnation: 1, Consumed: 140}, false},
-		"hidden by a consumer":    {Queue{Ready: 100}, nil, queueHistory{Incarnation: 1}, false},
-		"purged":                  {Queue{}, nil, queueHistory{Incarnation: 1, Consumed: 140}, true},
-		"purged and refilled":     {Queue{Ready: 500}, recent, queueHistory{Incarnation: 1}, true},
-		"deleted after use":       {Queue{}, nil, queueHistory{Incarnation: 2, Consumed: 900}, true},
-		"same stream":             {Queue{Type: topology.StreamQueue}, nil, queueHistory{Incarnation: 1}, false},
-		"new stream":              {Queue{Type: topology.StreamQueue}, nil, queueHistory{Incarnation: 2}, true},
+		"consumed": {
+			Queue{Unacknowledged: 10}, nil, queueHistory{Incarnation: 1, Consumed: 140}, false,
+		},
+		"hidden by a consumer": {Queue{Ready: 100}, nil, queueHistory{Incarnation: 1}, false},
+		"purged":               {Queue{}, nil, queueHistory{Incarnation: 1, Consumed: 140}, true},
+		"purged and refilled":  {Queue{Ready: 500}, recent, queueHistory{Incarnation: 1}, true},
+		"deleted after use":    {Queue{}, nil, queueHistory{Incarnation: 2, Consumed: 900}, true},
+		"same stream":          {Queue{Type: topology.StreamQueue}, nil, queueHistory{Incarnation: 1}, false},
+		"new stream":           {Queue{Type: topology.StreamQueue}, nil, queueHistory{Incarnation: 2}, true},
 	} {
 		assert.Equal(t, test.lost, added.isLost(at, test.queue, test.head, test.history), name)
 	}

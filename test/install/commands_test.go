@@ -18,8 +18,8 @@ import (
 	"warren/operate/doctor"
 )
 
-// TestCommandsAccountForEveryMessage counts messages over AMQP before and after each command that takes or adds
-// messages, and checks that drops are reported.
+// TestCommandsAccountForEveryMessage counts messages over AMQP before and after each command that takes or
+// adds messages, and checks that drops are reported.
 //
 //cluster:long
 func TestCommandsAccountForEveryMessage(t *testing.T) {
@@ -216,7 +216,8 @@ func (s *backupFixture) checkStuckMessages() {
 		arguments["x-dead-letter-strategy"], arguments["x-overflow"] = "at-least-once", "reject-publish"
 		s.declare(0, queue, arguments)
 	}
-	s.declare(0, "tiny", amqp.Table{"x-queue-type": "classic", "x-max-length": 1, "x-overflow": "reject-publish"})
+	s.declare(0, "tiny",
+		amqp.Table{"x-queue-type": "classic", "x-max-length": 1, "x-overflow": "reject-publish"})
 	s.send("blocked", 8, amqp.Publishing{})
 	s.settle("blocked", 8, discard)
 	assert.NoError(s.t, s.eventuallyPrints(

@@ -46,7 +46,7 @@ var consequences = map[Feature]string{
 	FeatureBackup:     "`warren backup` is unavailable, because the backup could not be restored",
 	FeaturePulse: "HAProxy keeps sending clients to a node that hangs or is cut off, and the " +
 		"Raft metrics are missing",
-	FeatureRepairs:        "nothing that has stopped is restarted automatically, and a replica without data can vote",
+	FeatureRepairs:        "nothing is restarted automatically, and a replica without data can vote",
 	FeaturePromptElection: "failover takes as long as with RabbitMQ's own timers",
 	FeaturePeerAddresses:  "a name server that does not respond can delay the heartbeats between nodes",
 	FeatureQuickShutdown:  "stopping all nodes can take a minute",

@@ -54,9 +54,9 @@ func (d nodeData) metadataDamage() metadataDamage {
 	}
 }
 
-// hasLostKhepri reports whether Ra would fail to find the node's member of the metadata store. Ra looks up the
-// member's directory in names.dets, and needs the file config in that directory. Files that cannot be read do
-// not count as lost.
+// hasLostKhepri reports whether Ra would fail to find the node's member of the metadata store. Ra looks up
+// the member's directory in names.dets, and needs the file config in that directory. Files that cannot be
+// read do not count as lost.
 func (d nodeData) hasLostKhepri() bool {
 	directory := d.raftDirectory("coordination")
 	namesFile := filepath.Join(directory, "names.dets")
@@ -67,8 +67,8 @@ func (d nodeData) hasLostKhepri() bool {
 	configs, _ := filepath.Glob(filepath.Join(directory, "*", "config")) // The pattern is valid.
 	return !slices.ContainsFunc(configs, func(path string) bool {
 		config, err := os.ReadFile(path)
-		uid := filepath.Base(filepath.Dir(path))
-		return err != nil || bytes.Contains(config, []byte("rabbitmq_metadata")) && bytes.Contains(names, []byte(uid))
+		isRegistered := bytes.Contains(names, []byte(filepath.Base(filepath.Dir(path))))
+		return err != nil || isRegistered && bytes.Contains(config, []byte("rabbitmq_metadata"))
 	})
 }
 

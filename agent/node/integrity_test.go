@@ -27,7 +27,7 @@ func (f files) without(path string) files {
 	return changed
 }
 
-// volumeWith returns the data of a node with the given files. If version is empty, the node has never been up.
+// volumeWith returns the data of a node with the given files. Without a version, it has never been up.
 func volumeWith(t *testing.T, version string, content files) nodeData {
 	t.Helper()
 	d := emptyVolume(t)
@@ -55,7 +55,8 @@ func TestMetadataDamage(t *testing.T) {
 		system + "RABBIT2/config": "rabbit_stream_coordinator",
 	}
 	mnesia := files{"schema.DAT": "", members: "{[rabbit@rabbit1],[rabbit@rabbit1]}.", flags: "[quorum_queue]."}
-	ramNode := mnesia.without("schema.DAT").with(members, "{[rabbit@rabbit1,rabbit@rabbit10],[rabbit@rabbit10]}.")
+	ramNode := mnesia.without("schema.DAT").
+		with(members, "{[rabbit@rabbit1,rabbit@rabbit10],[rabbit@rabbit10]}.")
 	for name, test := range map[string]struct {
 		version string
 		files   files

@@ -31,7 +31,8 @@ func (e *Examination) lostReplicaCommands(q *plan.Queue) []string {
 			best = r
 		}
 	}
-	survivor := slices.IndexFunc(e.Status.Nodes, func(n NodeStatus) bool { return n.NodeName == string(best.Node) })
+	hasBest := func(n NodeStatus) bool { return n.NodeName == string(best.Node) }
+	survivor := slices.IndexFunc(e.Status.Nodes, hasBest)
 	if survivor < 0 {
 		return append(fix,
 			"# If the data of all replicas is gone for good, delete the queue, and restore it from a backup:",

@@ -21,9 +21,9 @@ import (
 	"warren/topology"
 )
 
-// TestAnOldHostCannotTakeItsReplacementsPlace replaces the host of rabbit3, and brings the old host back at the
-// worst moment: the replacement is down, rabbit2 lacks the latest messages, and no node is running. The old
-// node and rabbit2 would be a majority.
+// TestAnOldHostCannotTakeItsReplacementsPlace replaces the host of rabbit3, and brings the old host back at
+// the worst moment: the replacement is down, rabbit2 lacks the latest messages, and no node is running. The
+// old node and rabbit2 would be a majority.
 //
 //cluster:long
 func TestAnOldHostCannotTakeItsReplacementsPlace(t *testing.T) {

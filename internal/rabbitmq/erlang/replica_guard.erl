@@ -116,21 +116,36 @@ record_start(Server, UID, #{directory_rev := Table}) ->
     _ = dets:sync(Table), % A failing disk stops the replica soon enough.
     write_entry(Server, {started, UID}).
 
-%% release starts a replica regardless of its data. A missing replica starts with an empty log.
+%% release starts a replica regardless of its data. A missing replica starts with an empty log. The agents of
+%% several nodes can ask for that at once.
 -spec release(amqqueue:amqqueue()) -> ok.
 release(Queue) ->
     {Server, _} = amqqueue:get_pid(Queue),
-    case {whereis(Server), data(Queue), ra_directory:uid_of(?SYSTEM, Server)} of
-        {undefined, truncated, _} -> remove_mark(Server);
-        {undefined, missing, UID} when is_binary(UID) -> ok = ra:force_delete_server(?SYSTEM, {Server, node()});
-        _ -> ok
-    end,
-    _ = is_pid(whereis(Server)) orelse file:delete(entry_path(Server)), % There may be no entry.
+    Once = fun() -> is_pid(whereis(Server)) orelse release(Server, Queue) end,
+    true = global:trans({{?MODULE, Server}, self()}, Once, [node()]),
+    ok.
+
+-spec release(atom(), amqqueue:amqqueue()) -> boolean().
+release(Server, Queue) ->
     {resource, VHost, queue, _} = Name = amqqueue:get_name(Queue),
     logger:warning("Every replica of ~ts has lost data. Starting this replica with what it has left.",
                    [rabbit_misc:rs(Name)], #{domain => [rabbitmq]}),
-    {[_], []} = rabbit_quorum_queue:recover(VHost, [Queue]),
-    ok.
+    case data(Queue) of
+        missing -> forget(Server);
+        _ -> remove_mark(Server)
+    end,
+    _ = file:delete(entry_path(Server)), % There may be no entry.
+    {Started, _} = rabbit_quorum_queue:recover(VHost, [Queue]),
+    %% A replica that is held back gets another attempt.
+    _ = Started =:= [] andalso write_entry(Server, {held, recorded_uid(Queue, unknown)}),
+    Started =/= [].
+
+%% In RabbitMQ 3.10, Ra keeps the name of a deleted replica that has not run since the boot.
+-spec forget(atom()) -> ok.
+forget(Server) ->
+    _ = [ok = ra:force_delete_server(?SYSTEM, {Server, node()}) || is_binary(ra_directory:uid_of(?SYSTEM, Server))],
+    #{names := #{directory_rev := Table}} = ra_system:fetch(?SYSTEM),
+    dets:delete(Table, Server).
 
 %%% Examining a replica's files
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/url"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -223,7 +224,8 @@ func holdMessagesThroughAnOutage(t *testing.T, outputs topology.Outputs, c *clus
 
 	for name, group := range groups {
 		var queue struct{ Messages int }
-		require.NoError(t, getFromAPI(t.Context(), outputs, "queues/%2F/"+queues[name], &queue))
+		path := "queues/%2F/" + url.PathEscape(queues[name])
+		require.NoError(t, getFromAPI(t.Context(), outputs, path, &queue))
 		group.mu.Lock()
 		t.Logf("%s: %d messages remain; failed deliveries %v; lost connections %v",
 			name, queue.Messages, group.failures, group.lost)

@@ -88,3 +88,16 @@ func TestHAProxyReachesOtherHostsOverTLS(t *testing.T) {
 		"a node on the same host is reached in plain text")
 	assert.NotContains(t, conf, "http-check connect port 5672", "no host publishes the plain-text port")
 }
+
+// With both settings, HAProxy 3.2 leaves new clients waiting in its queue although a backup server is up.
+func TestLeastConnectionsIsNotCombinedWithAllBackups(t *testing.T) {
+	c, err := stackconfig.New("dev", topology.Config{
+		TLS: topology.TLSOptional, Plugins: []string{"rabbitmq_mqtt", "rabbitmq_stream"},
+	})
+	require.NoError(t, err)
+	for section := range strings.SplitSeq(render.HAProxyConf(c.Balancers()[0], sampleSecrets), "\nlisten ") {
+		if strings.Contains(section, "\n    balance leastconn\n") {
+			assert.NotContains(t, section, "\n    option allbackups\n")
+		}
+	}
+}

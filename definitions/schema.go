@@ -298,6 +298,8 @@ func (i Item) isInternal() bool {
 			i.Name == "imported_definition_hash_value" || strings.HasPrefix(i.Name, "internal_")
 	case User:
 		return i.Name == topology.BackupKeyUsername
+	case OperatorPolicy:
+		return strings.HasPrefix(i.Name, topology.DefaultLimitPolicy)
 	case Exchange:
 		return i.Name == "" || isPredeclared(i.Name)
 	default:

@@ -1,5 +1,7 @@
 package topology
 
+import "strings"
+
 // The names of Warren's Erlang modules that run inside a node for its whole lifetime. [ModulesVariable]
 // selects the modules that a node starts. Each exports a function named start.
 const (
@@ -22,4 +24,18 @@ const (
 	// ModuleChannelReserve keeps some of a node's channels for connections that have few. Its argument is
 	// [Cluster.ChannelMax].
 	ModuleChannelReserve = "channel_reserve"
+	// ModuleDefaultLimit removes the default delivery limit of quorum queues that have no dead-letter exchange.
+	// It takes no argument.
+	ModuleDefaultLimit = "default_limit"
 )
+
+// DefaultLimitPolicy is the name prefix of the operator policies that [ModuleDefaultLimit] maintains. The
+// name of a policy that includes the settings of another operator policy ends in " for " and that name.
+const DefaultLimitPolicy = "warren-default-limit"
+
+// OnlySetsDefaultLimit reports whether an operator policy is one with which [ModuleDefaultLimit] keeps
+// RabbitMQ's default limit for queues that have a dead-letter exchange, and that has no other settings.
+func OnlySetsDefaultLimit(operatorPolicy string) bool {
+	return strings.HasPrefix(operatorPolicy, DefaultLimitPolicy+"-") &&
+		!strings.Contains(operatorPolicy, " for ")
+}

@@ -34,6 +34,8 @@ const (
 	FeatureQuickShutdown Feature = "quick shutdown"
 	// FeatureChannelReserve stops a client that leaks channels before it has used up those of its node.
 	FeatureChannelReserve Feature = "channel reserve"
+	// FeatureDefaultLimit keeps quorum queues without a dead-letter exchange from dropping messages that fail.
+	FeatureDefaultLimit Feature = "default delivery limit"
 	// FeatureFaults covers the faults that `warren verify` injects from inside a node.
 	FeatureFaults Feature = "fault injection"
 )
@@ -51,8 +53,10 @@ var consequences = map[Feature]string{
 	FeaturePeerAddresses:  "a name server that does not respond can delay the heartbeats between nodes",
 	FeatureQuickShutdown:  "stopping all nodes can take a minute",
 	FeatureChannelReserve: "a client that leaks channels can keep other clients from opening channels",
-	FeaturePluginCheck:    "a plugin must be disabled by hand before a deployment can remove it",
-	FeatureFaults:         "some faults of `warren verify` cannot be injected",
+	FeatureDefaultLimit: "a quorum queue can drop a message that fails more than 20 times, and any operator " +
+		"policies named " + DefaultLimitPolicy + " are no longer kept in line with yours",
+	FeaturePluginCheck: "a plugin must be disabled by hand before a deployment can remove it",
+	FeatureFaults:      "some faults of `warren verify` cannot be injected",
 }
 
 // Consequence describes what happens without the feature.

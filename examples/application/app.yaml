@@ -37,6 +37,7 @@ queues:
       x-dead-letter-exchange: ha_dlx
       # Remove a message only after the dead-letter queue has confirmed it. This requires reject-publish.
       x-dead-letter-strategy: at-least-once
+  # This queue has neither a dead-letter exchange nor a delivery limit, so it keeps messages that fail.
   - name: ha_dead_letters
     vhost: /
     arguments:
@@ -51,12 +52,3 @@ bindings:
   - source: ha_dlx
     vhost: /
     destination: ha_dead_letters
-
-policies:
-  # Since RabbitMQ 4.3, dead-lettered messages keep their count of failed deliveries. With the default limit
-  # of 20, a message would be deleted the first time that a consumer returned it to this queue.
-  - name: ha_dead_letters
-    vhost: /
-    pattern: ^ha_dead_letters$
-    apply-to: queues
-    definition: {delivery-limit: 1000000}

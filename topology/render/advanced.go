@@ -100,6 +100,9 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	if c.ChannelMax() > 0 && selfTest.Check(topology.FeatureChannelReserve) == nil {
 		modules[topology.ModuleChannelReserve] = c.ChannelMax()
 	}
+	if c.Series.LimitsDeliveries() && selfTest.Check(topology.FeatureDefaultLimit) == nil {
+		modules[topology.ModuleDefaultLimit] = nil
+	}
 	// This module caches the addresses of the other nodes. A multi-host stack does not need it, because its
 	// containers have those addresses in their hosts files.
 	if !c.HasHosts() && selfTest.Check(topology.FeaturePeerAddresses) == nil {

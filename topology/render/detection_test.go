@@ -72,12 +72,13 @@ func TestNodesDoNotStartModulesThatFailedTheSelfTest(t *testing.T) {
 	// agent's port, topology.AgentPort.
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_repair": "/dev/shm/warren-inspection.json",
 		"replica_guard": "/var/lib/rabbitmq/warren-replicas",
-		"node_pulse": 15700, "prompt_election": null, "channel_reserve": 13341,
+		"node_pulse": 15700, "prompt_election": null, "channel_reserve": 13341, "default_limit": null,
 		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"], "quick_shutdown": null}`,
 		render.ErlangModules(cluster, selfTest))
 	selfTest.Fail(topology.FeaturePromptElection, "a function is missing")
 	selfTest.Fail(topology.FeatureQuickShutdown, "a function is missing")
 	selfTest.Fail(topology.FeatureChannelReserve, "a function is missing")
+	selfTest.Fail(topology.FeatureDefaultLimit, "a function is missing")
 	selfTest.Fail(topology.FeaturePeerAddresses, "a function is missing")
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_repair": "/dev/shm/warren-inspection.json",
 		"replica_guard": "/var/lib/rabbitmq/warren-replicas",

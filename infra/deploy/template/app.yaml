@@ -13,7 +13,8 @@ queues:
   - {name: dead-letters, type: quorum}
 
 policies:
-  # A message that fails 20 times is moved to dead-letters. Without this policy, RabbitMQ would drop it.
+  # A message that is rejected, or fails more than 20 times, is moved to dead-letters. Only one policy applies
+  # to a queue, so add any further settings for orders here.
   - name: orders
     pattern: ^orders$
     definition:
@@ -21,8 +22,3 @@ policies:
       dead-letter-routing-key: dead-letters
       dead-letter-strategy: at-least-once
       overflow: reject-publish
-  # A dead-lettered message keeps its delivery count. With the default delivery limit, RabbitMQ would drop it
-  # after one more failed delivery.
-  - name: dead-letters
-    pattern: ^dead-letters$
-    definition: {delivery-limit: 1000000}

@@ -52,6 +52,8 @@ var (
 	shutdownSource string
 	//go:embed channel_reserve.erl
 	reserveSource string
+	//go:embed default_limit.erl
+	defaultLimitSource string
 	//go:embed warren_process.erl
 	processSource string
 	//go:embed warren_budget.erl
@@ -128,6 +130,12 @@ func Lock(function string, argument any) Call {
 	return Call{module: module{"warren_lock", lockSource}, function: function, argument: argument}
 }
 
+// SettleDefaultLimit returns the call that waits until the operator policies of default_limit.erl reflect the
+// changes that have been made through a node.
+func SettleDefaultLimit() Call {
+	return Call{module: module{topology.ModuleDefaultLimit, defaultLimitSource}, function: "settle"}
+}
+
 // BootSandbox returns the call that boots RabbitMQ in a mode in which no message expires; see
 // warren_sandbox.erl. A sandbox is a temporary node that opens the data in a backup. Use the call in the
 // [StartupScript] of an Erlang VM that does not boot RabbitMQ automatically.
@@ -148,6 +156,7 @@ func residentModules() map[string]module {
 		topology.ModuleQuietLogins:    {topology.ModuleQuietLogins, quietLoginsSource},
 		topology.ModuleQuickShutdown:  {topology.ModuleQuickShutdown, shutdownSource},
 		topology.ModuleChannelReserve: {topology.ModuleChannelReserve, reserveSource},
+		topology.ModuleDefaultLimit:   {topology.ModuleDefaultLimit, defaultLimitSource},
 	}
 }
 

@@ -42,6 +42,7 @@ func testedModules() []testedModule {
 		{resident[topology.ModulePeerAddresses], []topology.Feature{topology.FeaturePeerAddresses}},
 		{resident[topology.ModuleQuickShutdown], []topology.Feature{topology.FeatureQuickShutdown}},
 		{resident[topology.ModuleChannelReserve], []topology.Feature{topology.FeatureChannelReserve}},
+		{resident[topology.ModuleDefaultLimit], []topology.Feature{topology.FeatureDefaultLimit}},
 		{Fault("", nil).module, []topology.Feature{topology.FeatureFaults}},
 		{BootSandbox().module, []topology.Feature{topology.FeatureBackup}},
 		{Replicas("", nil).module, []topology.Feature{topology.FeatureBackup}},

@@ -204,6 +204,9 @@ func Render(a *Application) ([]byte, error) {
 			root.Content = append(root.Content, textNode(s.Key), entries)
 		}
 	}
+	if len(root.Content) == 0 {
+		return []byte("queues: []\n"), nil // Parse refuses a file without any section.
+	}
 	var out bytes.Buffer
 	encoder := yaml.NewEncoder(&out)
 	encoder.SetIndent(2)

@@ -1,6 +1,7 @@
 package definitions_test
 
 import (
+	"cmp"
 	"crypto/md5"
 	"encoding/base64"
 	"fmt"
@@ -122,11 +123,11 @@ func TestImport(t *testing.T) {
 			source := definitions.Source{Name: "export.json", Text: []byte("{" + test.export + "}")}
 			old, notes, err := definitions.ParseExport(source, test.vhost)
 			require.NoError(t, err)
-			imported := definitions.Import(old, target, parse(t, test.existing))
+			imported := definitions.Import(old, target, parse(t, cmp.Or(test.existing, "queues: []")))
 			text, err := definitions.Render(imported.Application)
 			require.NoError(t, err)
-			assert.Equal(t, withoutPositions(parse(t, test.want)), withoutPositions(parse(t, string(text))), "%s",
-				text)
+			assert.Equal(t, withoutPositions(parse(t, cmp.Or(test.want, "queues: []"))),
+				withoutPositions(parse(t, string(text))), "%s", text)
 			allNotes := fmt.Sprint(notes, imported.Notes)
 			assert.Contains(t, allNotes, test.note)
 			assert.NotContains(t, allNotes, "s3cret")

@@ -56,15 +56,27 @@ func (t Target) HasPlugin(plugin string) bool {
 }
 
 // Parse reads an application, which is a set of definitions such as users, queues and policies, from
-// definitions files. The error is a [topology.Problems] that lists every syntax error and every invalid
-// name or reference. Validating arguments and policy keys is left to RabbitMQ.
+// definitions files. The error is a [topology.Problems] that lists every syntax error, every invalid
+// name or reference, and every empty file. Validating arguments and policy keys is left to RabbitMQ.
 func Parse(target Target, sources ...Source) (*Application, error) {
 	p := &parser{target: target, seen: map[ID]Item{}}
 	for _, source := range sources {
-		p.parseSections(p.parseDocument(source))
+		known := len(p.problems)
+		root := p.parseDocument(source)
+		p.parseSections(root)
+		// An empty file is usually the result of a command that has failed, and --prune would remove everything.
+		if len(p.problems) == known && !hasSection(root) {
+			p.addProblem(Position{File: source.Name, Line: 1}, "the file", "is empty",
+				"restore its contents, or write `queues: []` in it if it is meant to declare nothing")
+		}
 	}
 	p.check()
 	return p.result()
+}
+
+// hasSection reports whether a file has a section with a value, which may be an empty list.
+func hasSection(root value) bool {
+	return slices.ContainsFunc(sections, func(s section) bool { return root.object[s.Key].data != nil })
 }
 
 func (p *parser) result() (*Application, error) {
@@ -134,7 +146,7 @@ func (p *parser) parseDocument(source Source) (root value) {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	err := decoder.Decode(&document)
 	if errors.Is(err, io.EOF) {
-		return root // An empty file declares nothing.
+		return root
 	}
 	if err != nil {
 		p.addProblem(Position{File: source.Name, Line: errorLine(err)}, "the file",
@@ -156,7 +168,7 @@ func (p *parser) parseDocument(source Source) (root value) {
 
 func (p *parser) parseRoot(source Source, node *yaml.Node) value {
 	root := yamlReader{p, source.Name, new(int)}.readValue(node, 0)
-	if root.object == nil {
+	if root.object == nil && (root.data != nil || p.lenient) {
 		p.addProblem(root.position, "the file", "is not a map",
 			"use sections such as `queues:`, each containing a list")
 	}

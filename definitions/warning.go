@@ -2,15 +2,12 @@ package definitions
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
-	"time"
-
-	"github.com/dlclark/regexp2"
 
 	"warren/internal/english"
 	"warren/internal/suggest"
+	"warren/internal/terminal"
 	"warren/topology"
 )
 
@@ -53,60 +50,6 @@ func IsForOtherQueueTypes(queueType, argument string) bool {
 	return known && !slices.Contains(types, queueType)
 }
 
-// policies is a list of policies of one kind with their compiled patterns, sorted by descending priority.
-type policies []policy
-
-// policy is a policy or an operator policy with its compiled pattern.
-type policy struct {
-	Item
-	// Policy patterns often use lookahead, which Go's regexp package does not support.
-	pattern *regexp2.Regexp
-}
-
-// compilePolicies compiles the patterns of policies. It skips any policy whose pattern is invalid.
-func compilePolicies(items []Item) (all policies) {
-	for _, item := range items {
-		if pattern, err := regexp2.Compile(item.Text("pattern"), regexp2.RE2); err == nil {
-			pattern.MatchTimeout = time.Second
-			all = append(all, policy{item, pattern})
-		}
-	}
-	slices.SortStableFunc(all, func(a, b policy) int { return cmp.Compare(b.Priority(), a.Priority()) })
-	return all
-}
-
-// match returns the policy that applies to a queue of the given type, or the zero Item if there is none.
-func (all policies) match(queue ID, queueType string) Item {
-	applyTo := queueType + "_queues"
-	if queueType == topology.StreamQueue {
-		applyTo = "streams"
-	}
-	for _, p := range all {
-		if p.VHost != queue.VHost || !slices.Contains([]string{"all", "queues", applyTo}, p.Text(keyApplyTo)) {
-			continue
-		}
-		if matches, _ := p.pattern.MatchString(queue.Name); matches {
-			return p.Item
-		}
-	}
-	return Item{}
-}
-
-// Priority returns the priority of a policy.
-func (i Item) Priority() int64 {
-	priority, _ := NormalizeNumber(i.Properties["priority"]).(int64)
-	return priority
-}
-
-// effectiveSetting returns the value of a setting such as "overflow". The queue argument (x-overflow) takes
-// precedence over the policy.
-func effectiveSetting(queue, policy Item, name string) any {
-	if value, ok := queue.Object("arguments")["x-"+name]; ok {
-		return value
-	}
-	return policy.Object(keyDefinition)[name]
-}
-
 // defaultQueueType returns the type of the queues that are declared in a virtual host without a type.
 func (a *Application) defaultQueueType(vhost string) string {
 	item, _ := a.Find(ID{Kind: VHost, Name: vhost})
@@ -123,10 +66,13 @@ func (a *Application) hasExchange(vhost, name string) bool {
 const maxWarnings = 10
 
 // Warnings formats the first few results of [Application.Lint], followed by a count of the remaining ones.
-func (a *Application) Warnings(series topology.Series, items []Item) (lines []string) {
-	problems := a.Lint(series, items)
+func (a *Application) Warnings(series topology.Series, items []Item) []string {
+	return formatWarnings(a.Lint(series, items))
+}
+
+func formatWarnings(problems topology.Problems) (lines []string) {
 	for _, problem := range problems[:min(len(problems), maxWarnings)] {
-		lines = append(lines, problem.String())
+		lines = append(lines, terminal.Escape(problem.String()))
 	}
 	if remaining := len(problems) - maxWarnings; remaining > 0 {
 		lines = append(lines, "and "+english.Plural(remaining, "other warning"))
@@ -137,7 +83,12 @@ func (a *Application) Warnings(series topology.Series, items []Item) (lines []st
 // Lint finds definitions that RabbitMQ accepts but that are probably mistakes, such as a misspelled
 // argument or a queue that drops messages. It checks only the given items, and looks up the exchanges,
 // queues and policies that they depend on in a.
-func (a *Application) Lint(series topology.Series, items []Item) (problems topology.Problems) {
+func (a *Application) Lint(series topology.Series, items []Item) topology.Problems {
+	return append(a.findMistakes(series, items), newRouter(a).findDeadEnds(items)...).Sorted()
+}
+
+// findMistakes is the part of [Application.Lint] that does not follow routes.
+func (a *Application) findMistakes(series topology.Series, items []Item) (problems topology.Problems) {
 	queuePolicies := compilePolicies(a.OfKind(Policy))
 	for _, item := range items {
 		warn := func(problem, remedy string) {
@@ -154,9 +105,6 @@ func (a *Application) Lint(series topology.Series, items []Item) (problems topol
 			}
 		case Exchange:
 			warnAboutTypos(item, []string{"alternate-exchange"}, warn)
-			if name := Text(item.Object("arguments")["alternate-exchange"]); !a.hasExchange(item.VHost, name) {
-				warn(fmt.Sprintf("has the alternate exchange %q, which is not in the definitions files", name), "add it")
-			}
 		case Queue:
 			warnAboutTypos(item, slices.Sorted(maps.Keys(queueArguments)), warn)
 			queueType := cmp.Or(item.QueueType(), a.defaultQueueType(item.VHost))
@@ -166,7 +114,7 @@ func (a *Application) Lint(series topology.Series, items []Item) (problems topol
 			}
 		}
 	}
-	return problems.Sorted()
+	return problems
 }
 
 // Problem returns a problem that is located at the item's position.
@@ -193,10 +141,8 @@ func (a *Application) findMessageLoss(
 	series topology.Series, queue Item, queueType string, policy Item,
 ) (problem, remedy string) {
 	setting := func(name string) any { return effectiveSetting(queue, policy, name) }
-	exchange, hasDeadLetterExchange := setting("dead-letter-exchange").(string)
-	deadLetterKey := Text(setting("dead-letter-routing-key"))
-	_, hasDeadLetterQueue := a.Find(ID{Kind: Queue, VHost: queue.VHost, Name: deadLetterKey})
-	limit, hasLimit := setting("delivery-limit").(int64)
+	_, hasDeadLetterExchange := setting("dead-letter-exchange").(string)
+	limit, _ := setting("delivery-limit").(int64)
 	isQuorum := queueType == topology.QuorumQueue
 	switch {
 	case isQuorum && setting("expires") != nil && (hasDeadLetterExchange || setting("message-ttl") != nil):
@@ -206,12 +152,6 @@ func (a *Application) findMessageLoss(
 		}
 		return "can expire with delayed messages in it, because redeclaring a quorum queue does not renew its " +
 			"expiry", remedy
-	case hasDeadLetterExchange && !a.hasExchange(queue.VHost, exchange):
-		return fmt.Sprintf("dead-letters to the exchange %q, which is not in the definitions files", exchange),
-			"add it, or RabbitMQ will drop those messages"
-	case hasDeadLetterExchange && exchange == "" && deadLetterKey != "" && !hasDeadLetterQueue:
-		return fmt.Sprintf("dead-letters to the queue %q, which is not in the definitions files", deadLetterKey),
-			"add it, or RabbitMQ will drop those messages"
 	case setting("dead-letter-strategy") == "at-least-once" && setting("overflow") != "reject-publish":
 		return "can lose dead-lettered messages although its dead-letter strategy is at-least-once",
 			"set overflow to reject-publish"
@@ -219,9 +159,6 @@ func (a *Application) findMessageLoss(
 	case isQuorum && limit < 0 && !series.LimitsDeliveries():
 		return "drops every message that is requeued, because its delivery limit is negative",
 			"remove the limit: RabbitMQ " + series.String() + " has none by default"
-	case isQuorum && !hasLimit && !hasDeadLetterExchange && series.LimitsDeliveries():
-		return "drops a message that fails more than 20 times",
-			"give it a dead-letter exchange, or a policy with delivery-limit: -1"
 	}
 	return "", ""
 }

@@ -10,6 +10,7 @@ import (
 
 	"warren/definitions"
 	"warren/definitions/live"
+	"warren/internal/observe"
 	"warren/operate/cluster"
 )
 
@@ -20,8 +21,8 @@ var errDrift = errors.New("the cluster differs from the definitions files: run `
 // declareFlags contains the flags of `warren declare`.
 type declareFlags struct {
 	// check only reports differences. prune removes items that are no longer in the files. restoreUsers undoes
-	// manual changes to users.
-	check, prune, restoreUsers bool
+	// manual changes to users. acceptLoss allows changes that discard messages.
+	check, prune, restoreUsers, acceptLoss bool
 }
 
 func newDeclare(opts *options) *cobra.Command {
@@ -38,7 +39,10 @@ existing exchange or queue, so if one differs, the command prints the difference
 
 Items that the files do not mention are left alone. Nothing is removed unless you pass --prune, which
 only removes items that an earlier version of the files declared. With --prune, you accept that messages
-are lost if clients still publish to a removed queue.`,
+are lost if clients still publish to a removed queue.
+
+The command changes nothing if it would remove a queue that has messages, set a length limit that drops
+messages, or break a dead-letter or alternate route that works. Only --accept-loss overrides that.`,
 		Example: `  # Apply the stack's definitions files
   warren declare
 
@@ -60,6 +64,8 @@ are lost if clients still publish to a removed queue.`,
 		"remove items that are no longer in the files (refused if they have messages or consumers)")
 	command.Flags().BoolVar(&flags.restoreUsers, "restore-users", false,
 		"recreate users that were deleted manually, and reset passwords that were changed manually")
+	command.Flags().BoolVar(&flags.acceptLoss, observe.AcceptLossFlag, false,
+		"apply the files even if that discards messages or breaks a dead-letter or alternate route")
 	command.MarkFlagsMutuallyExclusive("check", "prune")
 	command.MarkFlagsMutuallyExclusive("check", "restore-users")
 	return command
@@ -79,21 +85,27 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 	}
 	passwords := live.Passwords(c.Outputs())
 	plan := definitions.Diff(desired, state.Actual, state.Owned, passwords)
-	if flags.check {
-		return o.reportDrift(cmd.OutOrStdout(), plan)
-	}
-
 	target, err := state.Target()
 	if err != nil {
 		return err
 	}
-	for _, warning := range desired.Warnings(target.Series, plan.ItemsToDeclare()) {
+	transition := definitions.NewTransition(state.Actual, desired, plan, flags.prune)
+	for _, warning := range transition.Warnings(target.Series) {
 		cmd.PrintErrln("warning:", warning)
 	}
-	results, err := state.Apply(cmd.Context(), desired, live.Options{
-		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers, Validator: newValidator(cmd, c),
-		Files: files,
-	})
+	applyOptions := live.Options{
+		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers, AcceptLoss: flags.acceptLoss,
+		Validator: newValidator(cmd, c), Files: files,
+	}
+	if flags.check {
+		driftErr := o.reportDrift(cmd.OutOrStdout(), plan)
+		if err := state.Check(cmd.Context(), desired, plan, applyOptions); err != nil {
+			return fmt.Errorf("the cluster differs from the definitions files, which cannot be applied:\n%w", err)
+		}
+		return driftErr
+	}
+
+	results, err := state.Apply(cmd.Context(), desired, applyOptions)
 	// Apply can fail halfway, so its results are printed and checked even after an error.
 	printErr := o.printResults(cmd.OutOrStdout(), results)
 	passwordErr := live.CheckPasswords(results, passwords)

@@ -51,27 +51,35 @@ func (s *State) Post(ctx context.Context, path string, body, into any) error {
 // from the definitions files, so pruning leaves them alone. Declare does not update State.Actual.
 func (s *State) Declare(ctx context.Context, items []definitions.Item) error {
 	r := &applier{state: s, desired: &definitions.Application{}, hashes: map[string]string{}}
-	for _, group := range groupInSafeOrder(createChangesFor(items), desiredItem) {
+	changes := createChangesFor(items)
+	r.schedule = newSchedule(s.Actual, r.desired, definitions.Plan{Changes: changes}, false)
+	for _, group := range r.schedule.declarations {
 		if err := r.declareAll(ctx, group); err != nil {
 			return err
 		}
 	}
-	return nil
+	return s.awaitDefaultLimit(ctx, changes)
 }
 
-// Remove deletes definitions in the reverse of the order in which they would be declared. It skips
+// Remove deletes definitions in an order that loses no messages. It skips
 // definitions that are not in State.Actual, the snapshot of the cluster's definitions, so call
 // [State.Refresh] first if they were declared after the state was read. It fails rather than delete a queue
 // that has messages or consumers, or an exchange that still has bindings. It does not update State.Actual.
 func (s *State) Remove(ctx context.Context, ids []definitions.ID) error {
-	return (&applier{state: s}).removeAll(ctx, s.removeChangesFor(ids))
+	removals := definitions.Plan{Changes: s.removeChangesFor(ids)}
+	r := &applier{state: s, schedule: newSchedule(s.Actual, &definitions.Application{}, removals, true)}
+	return r.removeAll(ctx)
 }
 
-// InUse returns one error for each definition whose removal would lose messages, take a queue away from its
+// InUse returns an error for each definition whose removal would lose messages, take a queue away from its
 // consumers, or also delete something that is not in ids.
 func (s *State) InUse(ctx context.Context, ids []definitions.ID) ([]error, error) {
 	removals := s.removeChangesFor(ids)
-	return s.findInUse(ctx, removals, idsOf(removals))
+	refusals, losses, err := s.findInUse(ctx, removals, idsOf(removals))
+	for _, loss := range losses {
+		refusals = append(refusals, &inUseError{queueOf(loss), usesOfQueue(loss.Messages, 0)})
+	}
+	return refusals, err
 }
 
 // removeChangesFor returns a Remove change for each of the given definitions that exists.

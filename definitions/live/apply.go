@@ -9,12 +9,14 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"warren/definitions"
 	"warren/internal/rabbitmq"
 	"warren/internal/terminal"
+	"warren/internal/wait"
 	"warren/topology"
 )
 
@@ -43,6 +45,9 @@ type Options struct {
 	Files []string
 	// WholeStack states that the desired definitions replace all that the stack declares, as in a deployment.
 	WholeStack bool
+	// AcceptLoss allows changes that discard messages: pruning a queue that is not empty, a length limit that
+	// truncates a queue, and breaking a dead-letter or alternate route.
+	AcceptLoss bool
 	// RestoreUsers recreates users that were deleted outside Warren, and resets passwords that were changed
 	// outside Warren.
 	RestoreUsers bool
@@ -96,9 +101,8 @@ func CheckPasswords(results []Result, passwords map[string]string) error {
 
 // Apply brings the cluster in line with the desired definitions.
 //
-// If an existing definition cannot be changed, a password is missing, or a definition that would be pruned
-// is in use, Apply changes only user passwords. Passwords are always changed, because the stack outputs
-// already contain the new ones.
+// If [State.Check] refuses the changes, Apply changes only user passwords. Passwords are always changed,
+// because the stack outputs already contain the new ones.
 //
 // The cluster keeps a record of the definitions that are "owned", which means that they were declared from
 // files and may be pruned later. After an error, the results describe the changes that were applied before
@@ -116,6 +120,7 @@ func (s *State) Apply(
 		}
 	}
 	r := &applier{state: s, desired: desired, options: options, hashes: map[string]string{}}
+	r.schedule = newSchedule(s.Actual, desired, plan, options.Prune)
 	skipped, err := r.apply(ctx, plan)
 	if err != nil {
 		saveErr := r.recordResults(ctx)
@@ -141,20 +146,16 @@ func (r *applier) apply(
 			return nil, err
 		}
 	}
-	if err := r.state.Check(ctx, plan, r.options); err != nil {
+	if err := r.check(ctx, plan); err != nil {
 		if len(passwordChanges) > 0 {
 			return nil, fmt.Errorf("only passwords were changed:\n%w", err)
 		}
 		return nil, fmt.Errorf("nothing was changed:\n%w", err)
 	}
-	if err := r.options.Validator.Validate(ctx, plan.ItemsToDeclare(), r.desired); err != nil {
-		return nil, err
-	}
 	for _, id := range plan.Present {
 		r.results = append(r.results, Result{ID: id, Outcome: Present})
 	}
-	withoutRemovals := slices.DeleteFunc(slices.Clone(plan.Changes), isRemoval)
-	for _, group := range groupInSafeOrder(withoutRemovals, desiredItem) {
+	for _, group := range r.schedule.declarations {
 		var batch []definitions.Change
 		for _, change := range group {
 			switch {
@@ -171,14 +172,31 @@ func (r *applier) apply(
 			return nil, err
 		}
 	}
-	removals := plan.WithVerb(definitions.Remove)
 	if !r.options.Prune {
-		for _, change := range removals {
+		for _, change := range plan.WithVerb(definitions.Remove) {
 			r.skip(change)
+			skipped = append(skipped, change)
 		}
-		return append(skipped, removals...), nil
 	}
-	return skipped, r.removeAll(ctx, removals)
+	if err := r.removeAll(ctx); err != nil {
+		return nil, err
+	}
+	return skipped, r.state.awaitDefaultLimit(ctx, r.schedule.changes())
+}
+
+// check returns an error if the plan must be refused, or if RabbitMQ rejects a part of it.
+func (r *applier) check(ctx context.Context, plan definitions.Plan) error {
+	if err := r.state.check(ctx, plan, r.schedule, r.options); err != nil {
+		return err
+	}
+	if err := r.options.Validator.Validate(ctx, plan.ItemsToDeclare(), r.desired); err != nil {
+		return err
+	}
+	if r.options.AcceptLoss {
+		return nil
+	}
+	// The queues may have grown during the validation.
+	return r.state.checkTruncation(ctx, r.schedule.truncation.Limits)
 }
 
 // createChangesFor returns a Create change for each item.
@@ -214,9 +232,15 @@ func (s *State) GrantAdministrator(ctx context.Context) error {
 	return nil
 }
 
-// Check returns an error that lists every reason why a plan cannot be applied completely. It changes
-// nothing.
-func (s *State) Check(ctx context.Context, plan definitions.Plan, options Options) error {
+// Check returns an error that lists every reason why the plan for the desired definitions cannot be applied
+// completely, or would lose messages. [State.Apply] makes the same check. It changes nothing.
+func (s *State) Check(
+	ctx context.Context, desired *definitions.Application, plan definitions.Plan, options Options,
+) error {
+	return s.check(ctx, plan, newSchedule(s.Actual, desired, plan, options.Prune), options)
+}
+
+func (s *State) check(ctx context.Context, plan definitions.Plan, schedule schedule, options Options) error {
 	var refusals []error
 	for _, change := range plan.WithVerb(definitions.Refuse) {
 		refusals = append(refusals, &UnchangeableError{change, s.cluster.Outputs().QualifiedStack()})
@@ -232,15 +256,11 @@ func (s *State) Check(ctx context.Context, plan definitions.Plan, options Option
 			refusals = append(refusals, errNoPassword(change.Name, s.cluster.Outputs().QualifiedStack()))
 		}
 	}
-	if options.Prune {
-		removals := plan.WithVerb(definitions.Remove)
-		if len(removals) > 0 {
-			inUseRefusals, err := s.findInUse(ctx, removals, idsOf(removals))
-			if err != nil {
-				return err
-			}
-			refusals = append(refusals, inUseRefusals...)
-		}
+	removals := slices.Concat(schedule.removals...)
+	refusals = append(refusals, s.checkRemovals(ctx, removals, idsOf(removals), options.AcceptLoss))
+	if !options.AcceptLoss {
+		refusals = append(refusals, s.checkTruncation(ctx, schedule.truncation.Limits))
+		refusals = append(refusals, checkRoutes(schedule.routes))
 	}
 	return errors.Join(refusals...)
 }
@@ -291,10 +311,11 @@ func (e *UnchangeableError) existingIsStream() bool {
 
 // applier holds the state of one call to Apply, Declare or Remove.
 type applier struct {
-	state   *State
-	desired *definitions.Application
-	options Options
-	results []Result
+	state    *State
+	desired  *definitions.Application
+	options  Options
+	schedule schedule
+	results  []Result
 	// hashes contains the current password hashes, by user name.
 	hashes map[string]string
 	// deletedUsers lists the users that were deleted outside Warren and have not been restored.
@@ -365,7 +386,10 @@ func (r *applier) declareAll(ctx context.Context, changes []definitions.Change) 
 		requests[change.ID] = declareRequests(change.Want, r.state.Actual, hash, algorithm)
 	}
 	return r.applyConcurrently(ctx, changes, func(ctx context.Context, change definitions.Change) error {
-		err := r.state.send(ctx, requests[change.ID]...)
+		err := r.declareInterim(ctx, change.ID)
+		if err == nil {
+			err = r.state.send(ctx, requests[change.ID]...)
+		}
 		if err == nil {
 			return nil
 		}
@@ -386,21 +410,48 @@ func (r *applier) declareAll(ctx context.Context, changes []definitions.Change) 
 	})
 }
 
-// removeAll removes definitions in reverse declaration order.
-func (r *applier) removeAll(ctx context.Context, removals []definitions.Change) error {
-	removing := idsOf(removals)
-	existing := func(change definitions.Change) definitions.Item {
-		item, _ := r.state.Actual.Find(change.ID)
-		return item
+// overflowDelay is the time that classic queues are given to apply a new overflow setting before they get
+// a length limit.
+const overflowDelay = 5 * time.Second
+
+// declareInterim declares the versions of a policy that must precede its change. See
+// [definitions.Truncation].
+func (r *applier) declareInterim(ctx context.Context, policy definitions.ID) error {
+	for _, version := range r.schedule.truncation.Interim[policy] {
+		if err := r.state.send(ctx, declareRequests(version, r.state.Actual, "", "")...); err != nil {
+			return err
+		}
+		if err := wait.Sleep(ctx, overflowDelay); err != nil {
+			return err
+		}
 	}
-	for _, batch := range slices.Backward(groupInSafeOrder(removals, existing)) {
-		err := r.applyConcurrently(ctx, batch, func(ctx context.Context, change definitions.Change) error {
-			if err := r.state.remove(ctx, existing(change), removing); err != nil {
-				return fmt.Errorf("removing %s: %w", change.ID, err)
-			}
-			return nil
-		})
+	return nil
+}
+
+// removeAll applies the removals of the schedule.
+func (r *applier) removeAll(ctx context.Context) error {
+	removals := slices.Concat(r.schedule.removals...)
+	removing := idsOf(removals)
+	remove := func(ctx context.Context, change definitions.Change) error {
+		existing, _ := r.state.Actual.Find(change.ID)
+		err := r.declareInterim(ctx, change.ID)
+		if err == nil {
+			err = r.state.remove(ctx, existing, removing, r.options.AcceptLoss)
+		}
 		if err != nil {
+			return fmt.Errorf("removing %s: %w", change.ID, err)
+		}
+		return nil
+	}
+	hasCounted := false
+	for _, batch := range r.schedule.removals {
+		if batch[0].Kind == definitions.Queue && !hasCounted {
+			if err := r.state.checkStillUnused(ctx, removals, r.options.AcceptLoss); err != nil {
+				return err
+			}
+			hasCounted = true
+		}
+		if err := r.applyConcurrently(ctx, batch, remove); err != nil {
 			return err
 		}
 	}
@@ -412,7 +463,7 @@ func (r *applier) removeAll(ctx context.Context, removals []definitions.Change) 
 func (r *applier) applyConcurrently(
 	ctx context.Context, changes []definitions.Change, apply func(context.Context, definitions.Change) error,
 ) error {
-	group, ctx := errgroup.WithContext(ctx)
+	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrency)
 	if len(changes) > 0 && slices.Contains(sequentialKinds, changes[0].Kind) {
 		group.SetLimit(1)
@@ -420,10 +471,10 @@ func (r *applier) applyConcurrently(
 	applied := make([]bool, len(changes))
 	for i, change := range changes {
 		group.Go(func() error {
-			if ctx.Err() != nil {
-				return context.Cause(ctx) // Another change failed before this one started.
+			if groupCtx.Err() != nil {
+				return context.Cause(groupCtx) // Another change failed before this one started.
 			}
-			err := apply(ctx, change)
+			err := apply(groupCtx, change)
 			applied[i] = err == nil
 			return err
 		})
@@ -434,6 +485,10 @@ func (r *applier) applyConcurrently(
 			r.results = append(r.results,
 				Result{ID: change.ID, Outcome: outcomeOf(change.Verb), Differences: change.Differences})
 		}
+	}
+	// The next changes may rely on the limits and the overflow setting that quorum queues now have.
+	if err == nil && len(changes) > 0 && changes[0].Kind == definitions.OperatorPolicy {
+		return r.state.awaitDefaultLimit(ctx, changes)
 	}
 	return err
 }

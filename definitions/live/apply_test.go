@@ -2,7 +2,9 @@ package live
 
 import (
 	"context"
+	"maps"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 
@@ -99,7 +101,8 @@ func TestNoRequestStartsAfterAFailure(t *testing.T) {
 		"only queues whose declaration started should be looked up")
 
 	b = &fakeBroker{onChange: fail}
-	require.Error(t, (&applier{state: b.startCluster(t, app)}).removeAll(t.Context(), removalsOf(app)))
+	require.Error(t, countsAs(b.startCluster(t, app), "").Remove(t.Context(),
+		slices.Collect(maps.Keys(idsOf(removalsOf(app))))))
 	assert.Less(t, len(b.changes), len(app.Items))
 }
 

@@ -344,22 +344,22 @@ func testPrune(t *testing.T, c *cluster.Cluster, file string) {
 		"without --prune, three queues, their bindings and a topic permission must be skipped")
 
 	_, err = applyFile(t, c, prunedFile, live.Options{Prune: true})
-	require.ErrorContains(t, err, "queue q003 in vhost v0 cannot be removed: it contains 1 message")
+	require.ErrorContains(t, err, "1 queue cannot be removed: that would discard 1 message of")
 	require.ErrorContains(t, err, "queue q010 in vhost v1 cannot be removed: it has 1 consumer")
 	assert.NotContains(t, err.Error(), "q016")
 	assert.Len(t, planFor(t, c, prunedFile).WithVerb(definitions.Remove), 7, "nothing was removed")
 
-	// Empty q003 and disconnect the consumer of q010. Pruning succeeds once the statistics show these changes.
+	// Empty q003 and disconnect the consumer of q010. Pruning succeeds once the queue has noticed that.
 	_, err = channel.QueuePurge("q003", false)
 	require.NoError(t, err)
 	require.NoError(t, v1Connection.Close())
-	require.NoError(t, wait.Within(ctx, time.Minute, time.Second, "the statistics",
+	require.NoError(t, wait.Within(ctx, time.Minute, time.Second, "the consumer to go",
 		func(ctx context.Context) error {
 			countByOutcome, err = applyFile(t, c, prunedFile, live.Options{Prune: true})
 			return err
 		}))
 	assert.Equal(t, 7, countByOutcome[live.Removed])
-	state, _ := readAndParse(t, c, "")
+	state, _ := readAndParse(t, c, "queues: []")
 	_, exists := state.Actual.Find(definitions.ID{Kind: definitions.Queue, VHost: "v0", Name: "theirs"})
 	assert.True(t, exists, "a queue that was never in the file must be kept")
 	_, exists = state.Actual.Find(
@@ -380,7 +380,7 @@ func testExportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
 	// host.
 	callAPI(t, c,
 		func(api *rabbithole.Client) (*http.Response, error) { return api.DeleteQueue("v0", "theirs") })
-	state, _ := readAndParse(t, c, "")
+	state, _ := readAndParse(t, c, "queues: []")
 	exported, err := state.Export()
 	require.NoError(t, err)
 	// The export must contain no passwords, no hashes and not the administrator.
@@ -408,7 +408,7 @@ func pruneAll(t *testing.T, c *cluster.Cluster) {
 			_, err := applyFile(t, c, "users: []", live.Options{Prune: true})
 			return err
 		}))
-	empty, _ := readAndParse(t, c, "")
+	empty, _ := readAndParse(t, c, "queues: []")
 	require.Empty(t, empty.ForeignDefinitions(&definitions.Application{}))
 	assert.Empty(t, empty.Owned)
 }
@@ -439,7 +439,7 @@ func deleteTestDefinitions(c *cluster.Cluster) {
 //cluster:long
 //cluster:shared
 func TestGuestUserDoesNotExist(t *testing.T) {
-	state, _ := readAndParse(t, livetest.Open(t), "")
+	state, _ := readAndParse(t, livetest.Open(t), "queues: []")
 	for _, user := range state.Actual.OfKind(definitions.User) {
 		assert.NotEqual(t, "guest", user.Name)
 	}

@@ -8,9 +8,8 @@ import (
 )
 
 // groupInSafeOrder sorts changes into groups. If the groups are applied in order, no messages are lost at
-// any point between two groups. The changes within a group may be applied concurrently. For removals, the
-// caller applies the groups in reverse order. The item function returns the definition that a change
-// applies to.
+// any point between two groups. The changes within a group may be applied concurrently. The item function
+// returns the definition that a change applies to.
 //
 // Kinds follow the order of [definitions.Kinds], with these refinements:
 //
@@ -38,7 +37,7 @@ func groupInSafeOrder(
 		rank := [2]int{slices.Index(definitions.Kinds, i.Kind)}
 		_, to := boundExchanges(i)
 		switch {
-		case i.Kind == definitions.Parameter && i.Text("component") == "shovel":
+		case isShovel(i):
 			rank[0] = len(definitions.Kinds)
 		case i.Kind == definitions.Policy || i.Kind == definitions.OperatorPolicy:
 			rank[1] = -int(i.Priority())

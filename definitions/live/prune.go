@@ -14,8 +14,9 @@ import (
 
 	"warren/definitions"
 	"warren/internal/english"
+	"warren/internal/observe"
+	"warren/internal/plan"
 	"warren/internal/project"
-	"warren/internal/rabbitmq"
 	"warren/internal/terminal"
 	"warren/internal/wait"
 	"warren/topology"
@@ -73,84 +74,135 @@ func (e *inUseError) Error() string {
 	return fmt.Sprintf("%s cannot be removed: it %s", e.ID, strings.Join(e.Reasons, ", and "))
 }
 
-// findInUse returns an *inUseError for each removal that would lose messages, take a queue away from its
-// consumers, or also delete a definition that was never in the definitions files. removals lists the
-// removals to check, whereas removing contains all definitions that are being removed. The second result is
-// an error that prevented the check.
+// findInUse returns an *inUseError for each removal that would take a queue away from its consumers, or also
+// delete a definition that was never in the definitions files. It also returns the messages that the removals
+// would discard. removals lists the removals to check, whereas removing contains all definitions that are
+// being removed. err is an error that prevented the check.
 func (s *State) findInUse(
 	ctx context.Context, removals []definitions.Change, removing map[definitions.ID]bool,
-) ([]error, error) {
-	var refusals []error
-	inspector := queueInspector{state: s}
-	defer inspector.close()
+) (refusals []error, losses plan.Losses, err error) {
+	var queues []definitions.ID
 	for _, removal := range removals {
 		var reasons []string
-		var err error
 		switch removal.Kind {
 		case definitions.Queue:
-			reasons, err = s.usesOfQueue(ctx, &inspector, removal.ID, s.countRemovedShovels(removal.ID, removing))
+			queues = append(queues, removal.ID)
 		case definitions.Exchange:
 			reasons, err = s.usesOfExchange(ctx, removal.ID, removing)
 		case definitions.VHost:
 			reasons, err = s.usesOfVHost(ctx, removal.ID, removing)
 		}
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if len(reasons) > 0 {
 			refusals = append(refusals, &inUseError{removal.ID, reasons})
 		}
 	}
-	return refusals, nil
+
+	contents, err := s.count(ctx, queues)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, loss := range contents {
+		if consumers := loss.Consumers - s.countRemovedShovels(queueOf(loss), removing); consumers > 0 {
+			refusals = append(refusals, &inUseError{queueOf(loss), usesOfQueue(0, consumers)})
+		}
+		if loss.Messages != 0 {
+			losses = append(losses, loss)
+		}
+	}
+	return refusals, losses, nil
 }
 
-// statisticsDelay is how long RabbitMQ's statistics can still show a consumer that has disconnected.
-const statisticsDelay = 20 * time.Second
-
-// checkStillUnused inspects a queue again immediately before it is deleted, because it may have changed
-// since the first check. If shovels that consumed from the queue were just removed, it waits for them to
-// disconnect.
-func (s *State) checkStillUnused(
-	ctx context.Context, queue definitions.ID, removing map[definitions.ID]bool,
+// checkRemovals returns an error that lists the results of findInUse. If acceptLoss is true, messages do not
+// prevent a removal.
+func (s *State) checkRemovals(
+	ctx context.Context, removals []definitions.Change, removing map[definitions.ID]bool, acceptLoss bool,
 ) error {
-	check := func(ctx context.Context) error {
-		refusals, err := s.findInUse(ctx, []definitions.Change{{ID: queue}}, nil)
-		return errors.Join(append(refusals, err)...)
+	refusals, losses, err := s.findInUse(ctx, removals, removing)
+	if err != nil {
+		return err
 	}
-	if s.countRemovedShovels(queue, removing) == 0 {
+	if len(losses) > 0 && !acceptLoss {
+		refusals = append(refusals, fmt.Errorf("%s cannot be removed: %w", english.Plural(len(losses), "queue"),
+			observe.LossError(losses)))
+	}
+	return errors.Join(refusals...)
+}
+
+// usesOfQueue returns the reasons why a queue with the given contents cannot be removed.
+func usesOfQueue(messages, consumers int) (reasons []string) {
+	switch {
+	case messages == plan.Uncounted:
+		reasons = append(reasons, "may contain messages, which RabbitMQ cannot count at the moment")
+	case messages > 0:
+		reasons = append(reasons, "contains "+english.Plural(messages, "message"))
+	}
+	if consumers > 0 {
+		reasons = append(reasons, "has "+english.Plural(consumers, "consumer"))
+	}
+	return reasons
+}
+
+// disconnectTimeout is how long a shovel that has been removed may take to disconnect from its queue.
+const disconnectTimeout = 20 * time.Second
+
+// checkStillUnused counts the contents of the queues among the removals again before the first of them is
+// deleted, because they may have changed since the first check. If shovels that consumed from the queues were
+// just removed, it waits for them to disconnect.
+func (s *State) checkStillUnused(ctx context.Context, removals []definitions.Change, acceptLoss bool) error {
+	removing := idsOf(removals)
+	queues := slices.DeleteFunc(slices.Clone(removals),
+		func(c definitions.Change) bool { return c.Kind != definitions.Queue })
+	check := func(ctx context.Context) error { return s.checkRemovals(ctx, queues, nil, acceptLoss) }
+	if !slices.ContainsFunc(queues,
+		func(c definitions.Change) bool { return s.countRemovedShovels(c.ID, removing) > 0 }) {
 		return check(ctx)
 	}
-	return wait.Within(ctx, statisticsDelay, time.Second, "shovels to disconnect from "+queue.String(), check)
+	return wait.Within(ctx, disconnectTimeout, time.Second, "the removed shovels to disconnect", check)
 }
 
 // deleteReplicated deletes a quorum queue or a stream if it is still unused. RabbitMQ cannot make the
-// deletion itself depend on that, so a message can arrive in between. The queue is therefore deleted over
-// AMQP, whose response, unlike that of the management API, counts the messages of a quorum queue.
-func (s *State) deleteReplicated(
-	ctx context.Context, queue definitions.ID, removing map[definitions.ID]bool,
-) error {
-	// Connect first, so that as little time as possible passes between the check and the deletion.
+// deletion itself depend on that, so a message can arrive in between. The queue is therefore inspected and
+// deleted over one AMQP channel, whose response, unlike that of the management API, counts the messages of a
+// quorum queue.
+func (s *State) deleteReplicated(ctx context.Context, queue definitions.ID, acceptLoss bool) error {
 	connection, err := s.connect(ctx, queue.VHost)
 	if err != nil {
 		return err
 	}
 	defer connection.Close()
+	// The client library has no timeout of its own.
+	timeout := time.AfterFunc(changeTimeout, func() { _ = connection.CloseDeadline(time.Now()) })
+	defer timeout.Stop()
 	channel, err := connection.Channel()
 	if err != nil {
 		return err
 	}
-	if err := s.checkStillUnused(ctx, queue, removing); err != nil {
+
+	current, err := channel.QueueDeclarePassive(queue.Name, true, false, false, false, nil)
+	if amqpErr, ok := errors.AsType[*amqp.Error](err); ok && amqpErr.Code == amqp.NotFound {
+		// The queue is gone or has stopped. Only the management API tells these cases apart.
+		if exists, findErr := s.Find(ctx, Path("queues", queue.VHost, queue.Name), new(any)); !exists {
+			return findErr
+		}
+	}
+	if err != nil {
 		return err
 	}
+	if acceptLoss {
+		current.Messages = 0
+	}
+	if reasons := usesOfQueue(current.Messages, current.Consumers); len(reasons) > 0 {
+		return &inUseError{queue, reasons}
+	}
 
-	// The client library has no timeout of its own.
-	timeout := time.AfterFunc(changeTimeout, func() { _ = connection.CloseDeadline(time.Now()) })
-	defer timeout.Stop()
 	deleted, err := channel.QueueDelete(queue.Name, false, false, false)
 	if err != nil {
 		return fmt.Errorf("the deletion has failed, or has not finished within %s: %w", changeTimeout, err)
 	}
-	if deleted > 0 {
+	if deleted > 0 && !acceptLoss {
 		return fmt.Errorf("the queue was deleted together with %s that arrived after it had been found "+
 			"empty. A client is still publishing to it: stop that client, or declare the queue again",
 			english.Plural(deleted, "message"))
@@ -192,50 +244,6 @@ func isLocalSource(uri any, vhost string) bool {
 		}
 		return uriVHost != vhost
 	})
-}
-
-// usesOfQueue returns the reasons why a queue cannot be removed. It queries both the queue itself and its
-// statistics, because only the statistics count unacknowledged messages. removedShovelCount is the number
-// of the queue's consumers that are shovels and are being removed too. Those consumers do not prevent the
-// removal.
-func (s *State) usesOfQueue(
-	ctx context.Context, inspector *queueInspector, id definitions.ID, removedShovelCount int,
-) ([]string, error) {
-	var queue struct {
-		Type      string         `json:"type"`
-		State     rabbitmq.State `json:"state"`
-		Messages  int            `json:"messages"`
-		Consumers int            `json:"consumers"`
-	}
-	queue.Messages = unknownCount // The response omits this field if there are no statistics.
-	// Do not use ?columns= here. RabbitMQ would return an empty list instead of an object for a queue that has
-	// no statistics yet.
-	exists, err := s.Find(ctx, Path("queues", id.VHost, id.Name), &queue)
-	if err != nil {
-		return nil, fmt.Errorf("inspecting %s: %w", id, err)
-	}
-	if !exists {
-		return nil, nil
-	}
-	// A replicated queue without a leader appears to be empty. Deleting it would delete all of its messages.
-	if queue.Type != topology.ClassicQueue && (queue.Messages == unknownCount || !queue.State.IsRunning()) {
-		return []string{"may contain messages, which RabbitMQ cannot count at the moment: try again in a few " +
-			"seconds, and run `warren doctor` if the problem persists"}, nil
-	}
-	messages, consumers, err := inspector.inspect(ctx, id)
-	if err != nil {
-		return nil, fmt.Errorf("inspecting %s: %w", id, err) // Never assume that an unreadable queue is empty.
-	}
-	var reasons []string
-	messages = max(messages, queue.Messages)
-	if messages > 0 {
-		reasons = append(reasons, "contains "+english.Plural(messages, "message"))
-	}
-	consumers = max(consumers, queue.Consumers) - removedShovelCount
-	if consumers > 0 {
-		reasons = append(reasons, "has "+english.Plural(consumers, "consumer"))
-	}
-	return reasons, nil
 }
 
 // usesOfExchange reports the bindings of an exchange that are not being removed. The incoming bindings are
@@ -349,45 +357,6 @@ func (s *State) checkStillEmpty(ctx context.Context, vhost definitions.ID) error
 
 // connectTimeout is the timeout for opening a connection to a virtual host.
 const connectTimeout = 30 * time.Second
-
-// queueInspector inspects queues over AMQP. It keeps one connection open for each virtual host.
-type queueInspector struct {
-	state       *State
-	connections map[string]*amqp.Connection
-}
-
-// inspect returns the number of ready messages and consumers. It queries the queue itself, because the
-// statistics are several seconds old. Unacknowledged messages are not counted.
-func (q *queueInspector) inspect(
-	ctx context.Context, id definitions.ID,
-) (messages, consumers int, err error) {
-	connection, open := q.connections[id.VHost]
-	if !open {
-		connection, err = q.state.connect(ctx, id.VHost)
-		if err != nil {
-			return 0, 0, err
-		}
-		if q.connections == nil {
-			q.connections = map[string]*amqp.Connection{}
-		}
-		q.connections[id.VHost] = connection
-	}
-	channel, err := connection.Channel()
-	if err != nil {
-		return 0, 0, err
-	}
-	queue, err := channel.QueueDeclarePassive(id.Name, true, false, false, false, nil)
-	if err != nil {
-		return 0, 0, err // The error has already closed the channel.
-	}
-	return queue.Messages, queue.Consumers, channel.Close()
-}
-
-func (q *queueInspector) close() {
-	for _, connection := range q.connections {
-		_ = connection.Close() // The connection was only used for reading.
-	}
-}
 
 // connect opens an AMQP connection to a virtual host on the current node, as the administrator.
 func (s *State) connect(ctx context.Context, vhost string) (*amqp.Connection, error) {

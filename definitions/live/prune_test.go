@@ -1,7 +1,12 @@
 package live
 
 import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"net/http"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -22,54 +27,118 @@ func removalsOf(app *definitions.Application) []definitions.Change {
 	return removals
 }
 
-// Each case is the management API's response for a queue with or without a leader. Over AMQP, all of these
-// queues appear to be empty, but a replicated queue may be pruned only if it is running and the API reports
-// its message count. A classic queue may be pruned even without a count, because it has no leader that it
-// could lose.
-func TestQueuesWithoutALeaderAreNotAssumedEmpty(t *testing.T) {
+// countsAs makes a State receive the given answers, one after another, when it counts messages. Each answer
+// is the JSON of the losses of a deletion, and the last answer is repeated.
+func countsAs(s *State, answers ...string) *State {
+	s.evaluate = func(_ context.Context, _ string) (string, error) {
+		answer := `{"result": {"losses": [` + answers[0] + `]}}`
+		if len(answers) > 1 {
+			answers = answers[1:]
+		}
+		return "warren-answer:" + base64.StdEncoding.EncodeToString([]byte(answer)), nil
+	}
+	return s
+}
+
+// contents returns the answer for the queue q in the default virtual host.
+func contents(messages, consumers int) string {
+	return fmt.Sprintf(`{"vhost": "/", "name": "q", "cause": "deleted", "messages": %d, "consumers": %d}`,
+		messages, consumers)
+}
+
+// ownAll records all definitions of the cluster as declared from files, so that they can be pruned.
+func ownAll(s *State) *State {
+	s.Owned = definitions.Owned{}
+	for _, item := range s.Actual.Items {
+		s.Owned.Add(item.ID, nil)
+	}
+	return s
+}
+
+func TestQueuesInUseAreNotPruned(t *testing.T) {
+	const file = "queues: [{name: q, type: quorum}]\nbindings: [{source: amq.fanout, destination: q}]"
 	for name, test := range map[string]struct {
-		// queue is the JSON response, and empty is whether the queue must be treated as empty.
-		queue string
-		empty bool
+		// answers are the results of the first count, and of the count before the deletion.
+		answers    []string
+		acceptLoss bool
+		want       string
 	}{
-		"healthy queue":                  {`{"type":"quorum","state":"running","messages":0,"consumers":0}`, true},
-		"a majority of replicas is down": {`{"type":"quorum","state":"minority"}`, false},
-		"the leader has just died":       {`{"type":"quorum","state":"down","messages":0}`, false},
-		"a leader has just been elected": {`{"type":"quorum","state":"running"}`, false},
-		"stream without a leader":        {`{"type":"stream","state":"down"}`, false},
-		"new classic queue":              {`{"type":"classic","state":"running"}`, true},
+		"empty":              {[]string{""}, false, ""},
+		"messages":           {[]string{contents(3, 0)}, false, "would discard 3 messages"},
+		"without a leader":   {[]string{contents(-1, 0)}, false, "an unknown number of messages"},
+		"a late message":     {[]string{"", contents(1, 0)}, false, "would discard 1 message"},
+		"an accepted loss":   {[]string{contents(3, 0)}, true, ""},
+		"a consumer remains": {[]string{contents(0, 1)}, true, "it has 1 consumer"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := &fakeBroker{responses: map[string]string{"queues/%2F/q": test.queue}}
-			actual := parse(t, "queues: [{name: q, type: quorum}]")
-			s := b.startCluster(t, actual)
-			removals := removalsOf(actual)
-			refusals, err := s.findInUse(t.Context(), removals, idsOf(removals))
-			require.NoError(t, err)
-			// removeAll inspects a replicated queue again immediately before deleting it, so it must come to the
-			// same result.
-			err = (&applier{state: s}).removeAll(t.Context(), removals)
-			if test.empty {
-				assert.Empty(t, refusals)
+			b := &fakeBroker{}
+			s := ownAll(countsAs(b.startCluster(t, parse(t, file)), test.answers...))
+			options := Options{Prune: true, AcceptLoss: test.acceptLoss}
+			_, err := s.Apply(t.Context(), &definitions.Application{}, options)
+			if test.want == "" {
 				require.NoError(t, err)
-				assert.Equal(t, []string{"queue.delete"}, b.changes)
+				assert.Equal(t, []string{"queue.delete", saveOwnedRequest}, b.changes)
 				return
 			}
-			require.Len(t, refusals, 1)
-			require.ErrorContains(t, refusals[0], "queue q in vhost / cannot be removed: it may contain messages")
-			require.ErrorContains(t, err, "queue q in vhost / cannot be removed: it may contain messages")
-			assert.Empty(t, b.changes)
+			require.ErrorContains(t, err, test.want)
+			assert.Empty(t, b.changes, "the queue must keep its binding")
 		})
 	}
 }
 
+// RabbitMQ refuses the conditional deletion of a classic queue, because a message has just arrived.
+func TestAQueueThatCannotBeDeletedKeepsItsRoutes(t *testing.T) {
+	b := &fakeBroker{onChange: func(*http.Request, string) int { return http.StatusBadRequest }}
+	s := ownAll(countsAs(b.startCluster(t, parse(t, `
+queues: [{name: q}, {name: dead}]
+bindings: [{source: amq.fanout, destination: q}, {source: amq.topic, destination: dead, routing_key: '#'}]
+policies: [{name: p, pattern: ^q$, definition: {dead-letter-exchange: amq.topic}}]`)), ""))
+	_, err := s.Apply(t.Context(), &definitions.Application{}, Options{Prune: true})
+	require.ErrorContains(t, err, "removing queue q")
+	assert.Equal(t, []string{"DELETE queues/%2F/q?if-empty=true&if-unused=true"}, b.changes)
+}
+
 func TestAMessageThatArrivesAfterTheLastCheckFailsThePruning(t *testing.T) {
-	b := &fakeBroker{lateMessages: 2, responses: map[string]string{
-		"queues/%2F/q": `{"type":"quorum","state":"running","messages":0,"consumers":0}`,
-	}}
+	b := &fakeBroker{lateMessages: 2}
 	actual := parse(t, "queues: [{name: q, type: quorum}]")
-	err := (&applier{state: b.startCluster(t, actual)}).removeAll(t.Context(), removalsOf(actual))
+	err := countsAs(b.startCluster(t, actual), "").Remove(t.Context(), []definitions.ID{actual.Items[0].ID})
 	assert.ErrorContains(t, err, "deleted together with 2 messages")
+}
+
+func TestALimitIsOnlyRefusedIfItTruncatesAQueue(t *testing.T) {
+	const queues = "queues: [{name: q, type: quorum}]"
+	actual := parse(t, queues)
+	desired := parse(t, queues+"\npolicies: [{name: p, pattern: q, definition: {max-length: 10}}]")
+	check := func(messages int, options Options) error {
+		s := countsAs((&fakeBroker{}).startCluster(t, actual), contents(messages, 1))
+		return s.Check(t.Context(), desired, definitions.Diff(desired, actual, nil, nil), options)
+	}
+	require.NoError(t, check(10, Options{}))
+	require.ErrorContains(t, check(25, Options{}), "would discard 15 messages over the length limit")
+	require.ErrorContains(t, check(-1, Options{}), "an unknown number of messages")
+	require.NoError(t, check(25, Options{AcceptLoss: true}))
+}
+
+// The route of q moves from the queue old to the queue new, and must lead to one of them at all times.
+func TestARouteWorksWhileItMoves(t *testing.T) {
+	const file = `
+exchanges: [{name: X, type: fanout}]
+queues: [{name: q}, {name: X}]
+bindings: [{source: X, destination: X}]
+policies: [{name: X, pattern: ^q$, definition: {dead-letter-exchange: X}}]`
+	actual := parse(t, strings.ReplaceAll(file, "X", "old"))
+	desired := parse(t, strings.ReplaceAll(file, "X", "new"))
+	changes := definitions.Diff(desired, actual, ownAll(&State{Actual: actual}).Owned, nil)
+	s := newSchedule(actual, desired, changes, true)
+	var order []string
+	for _, change := range s.changes() {
+		order = append(order, string(change.Kind)+" "+change.Name)
+	}
+	assert.Empty(t, s.routes.Broken)
+	assert.Equal(t, []string{
+		"exchange new", "queue new", "binding new -> queue new", "policy new",
+		"policy old", "queue old", "binding old -> queue old", "exchange old",
+	}, order)
 }
 
 // The DELETE request must name the exchange, or RabbitMQ would delete all of the user's topic permissions
@@ -85,7 +154,7 @@ topic_permissions:
 	b := &fakeBroker{}
 	s := b.startCluster(t, actual)
 	for _, permission := range actual.OfKind(definitions.TopicPermission) {
-		require.NoError(t, s.remove(t.Context(), permission, nil))
+		require.NoError(t, s.remove(t.Context(), permission, nil, false))
 	}
 	// In the paths of the management API, amq.default stands for the exchange with the empty name.
 	assert.Equal(t, []string{"DELETE topic-permissions/%2F/u/amq.default", "DELETE topic-permissions/%2F/u/old"},
@@ -140,7 +209,7 @@ func TestClientQueuesPreventPruning(t *testing.T) {
 	s := b.startCluster(t, actual)
 	exchange := actual.OfKind(definitions.Exchange)[0]
 	removals := []definitions.Change{{ID: exchange.ID}, {ID: actual.OfKind(definitions.VHost)[0].ID}}
-	refusals, err := s.findInUse(t.Context(), removals, idsOf(removals))
+	refusals, _, err := s.findInUse(t.Context(), removals, idsOf(removals))
 	require.NoError(t, err)
 	require.Len(t, refusals, 2)
 	require.EqualError(t, refusals[0],
@@ -150,7 +219,7 @@ func TestClientQueuesPreventPruning(t *testing.T) {
 
 	// The DELETE request must be conditional, because a client may create a binding between the check and the
 	// removal.
-	require.NoError(t, s.remove(t.Context(), exchange, nil))
+	require.NoError(t, s.remove(t.Context(), exchange, nil, false))
 	assert.Equal(t, []string{"DELETE exchanges/v/e?if-unused=true"}, b.changes)
 }
 
@@ -162,24 +231,19 @@ func TestNewQueuePreventsPruningItsVirtualHost(t *testing.T) {
 	vhost := actual.OfKind(definitions.VHost)[0]
 	removing := map[definitions.ID]bool{vhost.ID: true, actual.OfKind(definitions.Queue)[0].ID: true}
 	s := b.startCluster(t, actual)
-	err := s.remove(t.Context(), vhost, removing)
+	err := s.remove(t.Context(), vhost, removing, false)
 	require.EqualError(t, err, "vhost v cannot be removed: it has 1 queue created in the meantime")
 	assert.Empty(t, b.changes)
 
 	b.responses["queues/v"] = "[]"
-	require.NoError(t, s.remove(t.Context(), vhost, removing))
+	require.NoError(t, s.remove(t.Context(), vhost, removing, false))
 	assert.Equal(t, []string{"DELETE vhosts/v"}, b.changes)
 }
 
 func TestProtectedVirtualHostsAreNotPruned(t *testing.T) {
 	actual := parse(t, "vhosts: [{name: v, protected_from_deletion: true}]\nqueues: [{name: q, vhost: v}]")
 	b := &fakeBroker{responses: map[string]string{"queues/v": `[{"name":"q"}]`}}
-	s := b.startCluster(t, actual)
-	// Record all definitions as owned (declared earlier by the definitions files), so that they can be pruned.
-	s.Owned = definitions.Owned{}
-	for _, item := range actual.Items {
-		s.Owned.Add(item.ID, nil)
-	}
+	s := ownAll(countsAs(b.startCluster(t, actual), ""))
 	_, err := s.Apply(t.Context(), &definitions.Application{}, Options{Prune: true})
 	require.ErrorContains(t, err, "vhost v cannot be removed: it is protected from deletion until you run "+
 		"`rabbitmqctl disable_vhost_deletion_protection v`")

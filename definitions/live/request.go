@@ -9,13 +9,11 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"warren/definitions"
 	"warren/internal/observe"
 	"warren/internal/plan"
 	"warren/internal/rabbitmq"
-	"warren/internal/wait"
 	"warren/topology"
 )
 
@@ -23,8 +21,6 @@ import (
 type request struct {
 	method, path string
 	body         any
-	// delay is the time to wait before sending the request.
-	delay time.Duration
 }
 
 // defaultExchange is the name that management API paths use for the default exchange, whose real name is
@@ -125,8 +121,6 @@ func declareRequests(
 	switch item.Kind {
 	case definitions.VHostLimits, definitions.UserLimits:
 		return limitRequests(item, existing)
-	case definitions.Policy, definitions.OperatorPolicy:
-		return policyRequests(item, existing, hasClassicQueues(actual, item.VHost))
 	case definitions.VHost:
 		settings = requestBody(existing) // RabbitMQ resets any property that the request omits.
 		maps.Copy(settings, requestBody(item))
@@ -183,8 +177,8 @@ func limitRequests(want, existing definitions.Item) []request {
 // replicas.
 func (s *State) send(ctx context.Context, requests ...request) error {
 	for _, r := range requests {
-		if err := wait.Sleep(ctx, r.delay); err != nil {
-			return err
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
 		}
 		err := s.cluster.RabbitMQ().Do(context.WithoutCancel(ctx), s.node.NodeName, changeTimeout,
 			r.method, r.path, r.body, nil)
@@ -220,13 +214,18 @@ func (s *State) deleteIncomplete(ctx context.Context, id definitions.ID, declare
 }
 
 // remove deletes an existing definition. The set named removing contains this and all other definitions
-// that are being removed.
-func (s *State) remove(ctx context.Context, item definitions.Item, removing map[definitions.ID]bool) error {
+// that are being removed. If acceptLoss is true, it also deletes a queue that contains messages.
+func (s *State) remove(
+	ctx context.Context, item definitions.Item, removing map[definitions.ID]bool, acceptLoss bool,
+) error {
 	suffix := ""
 	switch item.Kind {
 	case definitions.VHostLimits, definitions.UserLimits:
 		return s.send(ctx, limitRequests(definitions.Item{ID: item.ID}, item)...)
 	case definitions.Binding:
+		if _, to := item.Ends(); to.Kind == definitions.Queue && removing[to] {
+			return nil // RabbitMQ has deleted the binding together with its queue.
+		}
 		return s.removeBinding(ctx, item)
 	case definitions.VHost:
 		if err := s.checkStillEmpty(ctx, item.ID); err != nil {
@@ -242,9 +241,12 @@ func (s *State) remove(ctx context.Context, item definitions.Item, removing map[
 		suffix = "?if-unused=true"
 	case definitions.Queue:
 		if item.QueueType() != "" && item.QueueType() != topology.ClassicQueue {
-			return s.deleteReplicated(ctx, item.ID, removing)
+			return s.deleteReplicated(ctx, item.ID, acceptLoss)
 		}
 		suffix = "?if-empty=true&if-unused=true" // Only classic queues support these conditions.
+		if acceptLoss {
+			suffix = "?if-unused=true"
+		}
 	}
 	return s.Delete(ctx, itemPath(item)+suffix)
 }
@@ -271,7 +273,8 @@ func (s *State) removeBinding(ctx context.Context, item definitions.Item) error 
 		Key        string         `json:"properties_key"`
 	}
 	path := itemPath(item)
-	if err := s.Get(ctx, path, &bindings); err != nil {
+	// An auto-delete exchange is gone once its last queue has been deleted.
+	if _, err := s.Find(ctx, path, &bindings); err != nil {
 		return err
 	}
 	for _, binding := range bindings {
@@ -285,46 +288,4 @@ func (s *State) removeBinding(ctx context.Context, item definitions.Item) error 
 // errNoPassword returns the error for a user whose password is not in the stack outputs.
 func errNoPassword(user, stack string) error {
 	return fmt.Errorf("user %s has no password yet: run `warren up --stack %s`, which generates it", user, stack)
-}
-
-// overflowDelay is the time that classic queues are given to apply a new overflow setting before their
-// length limit is set.
-const overflowDelay = 5 * time.Second
-
-// policyRequests returns the requests that create or update a policy or an operator policy.
-//
-// A classic queue applies the length limits of a new policy before its overflow setting (see
-// rabbit_amqqueue_process:process_args_policy). It would therefore drop the messages over the limit, even
-// if the policy makes it reject new messages instead. To prevent this, the policy is first declared without
-// the limits.
-func policyRequests(policy, existing definitions.Item, hasClassic bool) []request {
-	path := itemPath(policy)
-	fullBody := requestBody(policy)
-	requests := []request{{method: http.MethodPut, path: path, body: fullBody}}
-	rejects := func(i definitions.Item) bool {
-		return strings.HasPrefix(definitions.Text(i.Object("definition")["overflow"]), "reject")
-	}
-	definitionWithoutLimits := maps.Clone(policy.Object("definition"))
-	maps.DeleteFunc(definitionWithoutLimits,
-		func(key string, _ any) bool { return strings.HasPrefix(key, "max-length") })
-	hasLimits := len(definitionWithoutLimits) < len(policy.Object("definition"))
-	// With another pattern, another apply-to or a higher priority, the policy can apply to queues that do not
-	// have its overflow setting yet.
-	mayReachMoreQueues := policy.Text("pattern") != existing.Text("pattern") ||
-		policy.Text("apply-to") != existing.Text("apply-to") || policy.Priority() > existing.Priority()
-	alreadyRejects := rejects(existing) && !mayReachMoreQueues
-	if !hasClassic || !hasLimits || !rejects(policy) || alreadyRejects {
-		return requests
-	}
-	bodyWithoutLimits := maps.Clone(fullBody)
-	bodyWithoutLimits["definition"] = definitionWithoutLimits
-	requests[0].delay = overflowDelay
-	return append([]request{{method: http.MethodPut, path: path, body: bodyWithoutLimits}}, requests...)
-}
-
-// hasClassicQueues reports whether a virtual host has classic queues.
-func hasClassicQueues(actual *definitions.Application, vhost string) bool {
-	return slices.ContainsFunc(actual.OfKind(definitions.Queue), func(q definitions.Item) bool {
-		return q.VHost == vhost && (q.QueueType() == "" || q.QueueType() == topology.ClassicQueue)
-	})
 }

@@ -16,6 +16,7 @@ import (
 	"warren/internal/english"
 	"warren/internal/observe"
 	"warren/internal/rabbitmq"
+	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -28,9 +29,6 @@ const (
 	// an abandoned request can leave a queue whose replicas are not running.
 	changeTimeout = 30 * time.Second
 )
-
-// unknownCount represents a count that RabbitMQ does not currently report.
-const unknownCount = -1
 
 // Cluster provides access to a running cluster. Package operate/cluster implements it.
 type Cluster interface {
@@ -51,6 +49,8 @@ type State struct {
 
 	cluster Cluster
 	node    topology.NodeOutput
+	// evaluate evaluates Erlang code on node. It is nil for a [Remote].
+	evaluate erlang.Evaluator
 }
 
 // Read reads the cluster's definitions and plugins from the first node that responds. All later requests go
@@ -63,6 +63,9 @@ func ReadDefinitions(ctx context.Context, c Cluster) (*State, error) { return re
 
 func read(ctx context.Context, c Cluster, withPlugins bool) (*State, error) {
 	s := &State{cluster: c}
+	s.evaluate = func(ctx context.Context, script string) (string, error) {
+		return c.RabbitMQ().Evaluator(s.node.NodeName)(ctx, script)
+	}
 	var authErr error
 	err := s.onAnyNode(ctx, c.Outputs().Nodes, func() error {
 		err := s.Refresh(ctx)

@@ -44,7 +44,10 @@ const userPasswordsKey = "userPasswords"
 func readApplication(
 	project string, cluster *topology.Cluster, inline string,
 ) (*definitions.Application, error) {
-	sources := []definitions.Source{{Name: "definitions", Text: []byte(inline)}}
+	var sources []definitions.Source
+	if inline != "" {
+		sources = append(sources, definitions.Source{Name: "definitions", Text: []byte(inline)})
+	}
 	for _, file := range cluster.Application {
 		text, err := os.ReadFile(filepath.Join(project, file))
 		if err != nil {
@@ -128,8 +131,8 @@ func (d *deployment) readDefinitions(ctx context.Context) (*live.State, error) {
 }
 
 // planApplication determines which of the application's definitions have to change, and returns an error
-// for changes that are impossible. If the cluster does not respond or an environment variable is missing,
-// it only logs a warning, because this deployment may be needed to repair the cluster.
+// for changes that are impossible or would lose messages. If the cluster does not respond or an environment
+// variable is missing, it only logs a warning, because this deployment may be needed to repair the cluster.
 //
 // state and readErr are the results of readDefinitions. Both are nil if the cluster has no definitions yet.
 func (d *deployment) planApplication(ctx *pulumi.Context, state *live.State, readErr error) error {
@@ -164,13 +167,14 @@ func (d *deployment) planApplication(ctx *pulumi.Context, state *live.State, rea
 	}
 
 	diff := definitions.Diff(desired, state.Actual, state.Owned, passwords)
-	unchangeable := definitions.Plan{Changes: diff.WithVerb(definitions.Refuse)}
-	if err := state.Check(ctx.Context(), unchangeable, live.Options{}); err != nil {
+	d.prune = os.Getenv(topology.PruneVariable) == "1"
+	if err := state.Check(ctx.Context(), desired, diff, d.applyOptions()); err != nil {
 		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
 	d.itemsToValidate = diff.ItemsToDeclare()
 	d.knownDefinitions = []*definitions.Application{desired, state.Actual}
-	if err := warn(desired.Warnings(d.Topology.Series, d.itemsToValidate)...); err != nil {
+	transition := definitions.NewTransition(state.Actual, desired, diff, d.prune)
+	if err := warn(transition.Warnings(d.Topology.Series)...); err != nil {
 		return err
 	}
 	if err := d.checkUpgrade(ctx.Context(), state); err != nil {
@@ -179,7 +183,6 @@ func (d *deployment) planApplication(ctx *pulumi.Context, state *live.State, rea
 
 	d.changes = describeChanges(diff.WithVerb(definitions.Create, definitions.Update, definitions.Restore))
 	removals := describeChanges(diff.WithVerb(definitions.Remove))
-	d.prune = os.Getenv(topology.PruneVariable) == "1"
 	if d.prune || len(removals) == 0 {
 		d.changes = append(d.changes, removals...)
 		return nil
@@ -282,6 +285,13 @@ func (d *deployment) declareApplication(
 	return stash, nil
 }
 
+// applyOptions returns the options with which the definitions are both checked and applied.
+func (d *deployment) applyOptions() live.Options {
+	return live.Options{
+		Passwords: live.Passwords(d.outputs), Prune: d.prune, WholeStack: true, AcceptLoss: preflight.AcceptsLoss(),
+	}
+}
+
 // applyApplication applies the application's definitions to the cluster.
 func (d *deployment) applyApplication(ctx context.Context) error {
 	desired, err := d.app.ExpandSecrets(os.LookupEnv)
@@ -292,7 +302,7 @@ func (d *deployment) applyApplication(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	options := live.Options{Passwords: live.Passwords(d.outputs), Prune: d.prune, WholeStack: true}
+	options := d.applyOptions()
 	// A new cluster has nothing to lose, so it needs no temporary node.
 	if d.Live.Last.Deployed {
 		options.Validator = live.Validator{Engines: d.Engines, Stack: d.Topology.QualifiedStack()}
@@ -374,6 +384,7 @@ func (d *deployment) newNodeClient(user, password string) nodeClient {
 	c := nodeClient{deployment: d, user: user, password: password, nodes: d.outputs.Nodes}
 	c.client = rabbitmq.New(rabbitmq.Config{
 		Username: user, Password: password, Timeout: reportInterval, ListTimeout: time.Minute,
+		Tools: nodeTools{d},
 		// Address each node by its host name, without TLS. The transport below does the tunneling.
 		Locate: func(host string, _ int) (string, bool, error) { return host, false, nil },
 		Transport: &http.Transport{
@@ -385,6 +396,19 @@ func (d *deployment) newNodeClient(user, password string) nodeClient {
 		},
 	})
 	return c
+}
+
+// nodeTools runs RabbitMQ's command-line tools in the containers of the nodes.
+type nodeTools struct{ *deployment }
+
+func (t nodeTools) Run(ctx context.Context, command rabbitmq.Command) (string, error) {
+	for _, n := range t.outputs.Nodes {
+		if n.NodeName == command.Node {
+			return t.Engines.On(n.Host).RunAsRabbitMQ(ctx, n.Container, command.Input,
+				append([]string{command.Tool}, command.Args...)...)
+		}
+	}
+	return "", fmt.Errorf("the cluster has no node %s", command.Node)
 }
 
 func (c nodeClient) dialNode(ctx context.Context, name string, port int) (net.Conn, error) {

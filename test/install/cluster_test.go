@@ -89,7 +89,7 @@ func TestProjectCreatedByInit(t *testing.T) {
 	u.mustFail("x-max-length is -, but the file specifies 1", "pulumi", "preview")
 	u.edit("app.yaml", "  - {name: mail, type: quorum, arguments: {x-max-length: 1}}\n", "")
 	assert.Contains(t, u.run("warren", "up"), "- queue mail in vhost /")
-	u.mustFail("contains 1 message", "warren", "up", "--prune")
+	u.mustFail("would discard 1 message", "warren", "up", "--prune")
 	u.run("warren", "consume", "--queue", "mail", "--count", "1")
 	u.eventually("warren", "up", "--prune")
 	assert.NotContains(t, u.run("warren", "export", "definitions"), "mail")

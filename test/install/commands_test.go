@@ -198,14 +198,17 @@ func (s *backupFixture) checkDrops() {
 	require.NotEmpty(s.t, diagnoses)
 	assert.Equal(s.t, want, diagnoses[len(diagnoses)-1].Dropped)
 
-	s.t.Log("an operator policy without a delivery limit brings back RabbitMQ's default")
+	s.t.Log("without Warren's module, an operator policy can bring back RabbitMQ's default")
+	s.rabbitmqctl("eval",
+		"rpc:multicall(erlang, apply, [fun() -> exit(whereis(default_limit), shutdown) end, []]).")
+	defer s.rabbitmqctl("eval", "rpc:multicall(default_limit, start, [null]).")
 	s.rabbitmqctl("delete_queue", "picky")
-	s.rabbitmqctl("set_operator_policy", "--priority", "99", "own", "^exposed$", `{"max-length": 100}`)
+	s.rabbitmqctl("set_operator_policy", "--priority", "999999999", "own", "^exposed$", `{"max-length": 100}`)
 	s.declare(0, "exposed", nil)
 	s.send("exposed", 1, amqp.Publishing{})
 	s.settle("exposed", 21, requeue)
 	assert.Error(s.t, s.eventuallyPrints("has dropped 6 messages at a delivery limit", "warren", "status"))
-	s.rabbitmqctl("set_operator_policy", "--priority", "99", "--apply-to", "quorum_queues", "own", ".*",
+	s.rabbitmqctl("set_operator_policy", "--priority", "999999999", "--apply-to", "quorum_queues", "own", ".*",
 		`{"delivery-limit": -1}`)
 	assert.NoError(s.t, s.eventuallyPrints("6 over a delivery limit", "warren", "status"))
 }

@@ -227,7 +227,7 @@ func (r receiptRecord) after(batch []*batchItem, queues queueSet) receiptRecord 
 			// Any time of arrival will do, because only the distance to the deadline matters.
 			arriving := Message{Arrived: time.UnixMilli(1)}
 			if item.action != expire { // Dead-lettering removes the message's own TTL.
-				arriving.TTL = item.Message.TTL
+				arriving.TTL = item.TTL
 			}
 			if deadline, expires := queues[name].Deadline(arriving); expires {
 				a.LongestTTL = max(a.LongestTTL, deadline.Sub(arriving.Arrived).Milliseconds())

@@ -15,9 +15,9 @@ import (
 // panics, the message is retried after a delay (see [WithRetryBackoff]). Return an error that matches
 // [ErrDeadLetter] to dead-letter the message immediately.
 //
-// A message that keeps failing is retried indefinitely, unless its quorum queue has a stated delivery limit or
-// a dead-letter exchange. The message is then dead-lettered or discarded when it exceeds the limit, which is 20
-// by default since RabbitMQ 4.0. If a policy sets either of them, see [WithLimitByQueue].
+// A message that keeps failing is retried indefinitely, unless its quorum queue has a stated delivery limit
+// or a dead-letter exchange. The message is then dead-lettered or discarded when it exceeds the limit, which
+// is 20 by default since RabbitMQ 4.0. If a policy sets either of them, see [WithLimitByQueue].
 //
 // A handler must not call runtime.Goexit, for example through testing.T.FailNow. If it does, its message
 // remains unacknowledged and the consumer loses one of its workers.

@@ -65,9 +65,9 @@
 // [WithDeduplication] detects the duplicates of messages that the same consumer has handled recently. The
 // only complete solution is to store message IDs together with the results of the handler.
 //
-// On RabbitMQ 4.0 or later that was not deployed by Warren, a quorum queue has a default delivery limit of 20.
-// A consumer keeps the failures of its handler from reaching that limit (see [Handler]), but lost connections
-// still count against it.
+// On RabbitMQ 4.0 or later that was not deployed by Warren, a quorum queue has a delivery limit by
+// default. A consumer keeps the failures of its handler from reaching that limit (see [Handler]), but lost
+// connections still count against it.
 //
 // Message order is preserved only while nothing fails. A message that is republished, redelivered or
 // requeued can arrive after messages that were published later. If order matters more than throughput,

@@ -65,7 +65,7 @@ func TestTakeoverStatus(t *testing.T) {
 		"stopping":                  {func(s *healthState) { s.Stopping = true }, no},
 		"drained":                   {func(s *healthState) { s.Pulse.Draining = true }, no},
 		"half of the timeout":       {func(s *healthState) { s.Silence = 3 * time.Second }, no},
-		"a failed probe":            {func(s *healthState) { s.Silence, s.ProbeFailed = 4*time.Second, true }, silent},
+		"a failed probe":            {func(s *healthState) { s.ProbeFailed = true }, silent},
 	} {
 		state := healthy()
 		c.change(&state)

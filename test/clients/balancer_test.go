@@ -142,7 +142,7 @@ func (idle *idleConnections) openAMQP(t *testing.T, c *cluster.Cluster, uri stri
 	t.Cleanup(func() { _ = conn.CloseDeadline(time.Now().Add(time.Second)) })
 	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
 	go func() {
-		<-closed
+		<-closed //nolint:errcheck // Any reason counts.
 		idle.closed.Add(1)
 	}()
 }

@@ -45,7 +45,8 @@ func startStockBroker(t *testing.T, e *testEngine, series string) (id, uri strin
 	t.Cleanup(func() { assert.NoError(t, e.client.Discard(ctx, id)) })
 	inspected, err := e.client.Inspect(ctx, id)
 	require.NoError(t, err)
-	uri = "amqp://guest:guest@" + net.JoinHostPort("127.0.0.1", inspected.NetworkSettings.Ports[port][0].HostPort)
+	hostPort := inspected.NetworkSettings.Ports[port][0].HostPort
+	uri = "amqp://guest:guest@" + net.JoinHostPort("127.0.0.1", hostPort)
 	require.NoError(t, newClusterClient(t, []string{uri}).InspectExchange(ctx, "amq.direct"))
 	return id, uri
 }
@@ -96,7 +97,9 @@ func failOnAStockBroker(t *testing.T, series string) {
 			requireGivenUp(t, uri, declareQueue(t, uri, others(limit)), limit)
 		})
 	}
-	t.Run("a limit of 10 in a policy", func(t *testing.T) { requireGivenUp(t, uri, declareQueue(t, uri, nil), 10) })
+	t.Run("a limit of 10 in a policy", func(t *testing.T) {
+		requireGivenUp(t, uri, declareQueue(t, uri, nil), 10)
+	})
 	t.Run("a limit of 30 in a policy", func(t *testing.T) {
 		requireGivenUp(t, uri, declareQueue(t, uri, nil), 30, WithLimitByQueue())
 	})

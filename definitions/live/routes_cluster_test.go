@@ -241,7 +241,7 @@ func TestChangesOfDefinitionsLoseNothing(t *testing.T) {
 
 	// The new queue gets its delivery limit before move-queue compares it with that of the old queue.
 	app.publish("orders", 4)
-	succeed(changed, "warren move-queue orders orders-2")
+	succeed(changed, "warren move-queue orders orders-2 --type quorum")
 	app.expect("orders-2", 4)
 
 	assert.Contains(t, succeed(without(changed, "old"), declare+" --prune --accept-loss"), "removed  queue old")

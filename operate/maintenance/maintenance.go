@@ -122,6 +122,12 @@ func (m Maintenance) awaitSafeToStop(
 		},
 	}
 	m.Progress.Printf("Waiting until the cluster can spare %s.", node.Name)
+	// If the cluster cannot be observed, the wait below tries again.
+	if _, err := turn.Observe(ctx); err == nil {
+		if err := turn.Forecast(ctx, state); err != nil {
+			return plan.Impact{}, err
+		}
+	}
 	if err := turn.Await(ctx); err != nil {
 		return plan.Impact{}, err
 	}

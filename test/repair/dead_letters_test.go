@@ -22,7 +22,9 @@ func TestRestartsOfClassicDeadLetterTargets(t *testing.T) {
 	s, c := deploy(t, nil)
 	channel := connect(t, endpointOf(c, c.Nodes()[2]))
 	require.NoError(t, channel.Confirm(false))
-	// addSource declares a queue with one message, and the classic queue to which it dead-letters.
+	elsewhere := connect(t, endpointOf(c, c.Nodes()[1]))
+	// addSource declares a queue with one message, and the classic queue to which it dead-letters. Only the
+	// queue "together" is on the same node as its target.
 	addSource := func(name, queueType, expiration string, arguments amqp.Table) {
 		target := name + "-target"
 		_, err := channel.QueueDeclare(target, true, false, false, false,
@@ -33,7 +35,13 @@ func TestRestartsOfClassicDeadLetterTargets(t *testing.T) {
 		arguments["x-queue-leader-locator"] = "client-local"
 		arguments["x-dead-letter-exchange"] = "amq.direct"
 		arguments["x-dead-letter-routing-key"] = target
-		_, err = channel.QueueDeclare(name, true, false, false, false, arguments)
+		home := elsewhere
+		if name == "together" {
+			home = channel
+		}
+		_, err = home.QueueDeclare(name, true, false, false, false, arguments)
+		require.NoError(t, err)
+		_, err = channel.QueueDeclarePassive(name, true, false, false, false, nil)
 		require.NoError(t, err)
 		confirmation, err := channel.PublishWithDeferredConfirm("", name, false, false,
 			amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: expiration})
@@ -45,6 +53,7 @@ func TestRestartsOfClassicDeadLetterTargets(t *testing.T) {
 	addSource("quorum", topology.QuorumQueue, "", amqp.Table{"x-message-ttl": hour})
 	addSource("classic-own-ttl", topology.ClassicQueue, strconv.Itoa(hour), amqp.Table{})
 	addSource("quorum-own-ttl", topology.QuorumQueue, strconv.Itoa(hour), amqp.Table{})
+	addSource("together", topology.ClassicQueue, "", amqp.Table{"x-message-ttl": hour})
 	addSource("rejections", topology.QuorumQueue, "", amqp.Table{})
 	addSource("safe", topology.QuorumQueue, "", amqp.Table{
 		"x-message-ttl": hour, "x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish",
@@ -60,7 +69,7 @@ func TestRestartsOfClassicDeadLetterTargets(t *testing.T) {
 		assert.Regexp(t, `1 message of "`+source+`"[^;]* classic queue "`+source+`-target".*--accept-loss`,
 			string(output))
 	}
-	assert.NotRegexp(t, `"rejections"|"safe"`, string(output))
+	assert.NotRegexp(t, `"rejections"|"safe"|"together"`, string(output))
 	require.Equal(t, started, startTimes(t, c), "no node may be restarted")
 
 	// The classic queues of a drained node still receive dead-lettered messages.

@@ -90,21 +90,25 @@ func (s *shop) plainConsumer(
 	}
 }
 
-// retryLoop fails every message once. A queue with a TTL then dead-letters it back to the work queue.
-func (s *shop) retryLoop() *application {
-	deadLetterTo := func(queue string) amqp.Table {
-		return amqp.Table{"x-queue-type": "quorum", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue}
+// retryLoop fails every tenth message once. A queue with a TTL then dead-letters it back to the work queue.
+// Both queues are on the last node, or are led by it.
+func (s *shop) retryLoop(queue, queueType string) *application {
+	deadLetterTo := func(target string) amqp.Table {
+		return amqp.Table{
+			"x-queue-type": queueType, "x-queue-leader-locator": "client-local",
+			"x-dead-letter-exchange": "", "x-dead-letter-routing-key": target,
+		}
 	}
-	delay := deadLetterTo("payments")
+	delay := deadLetterTo(queue)
 	delay["x-message-ttl"] = 1000
-	a := &application{queue: "payments", message: withDefaults, declare: func(channel *amqp.Channel) error {
-		return errors.Join(declareQueue("payments", true, deadLetterTo("payments.retry"))(channel),
-			declareQueue("payments.retry", true, delay)(channel))
+	a := &application{queue: queue, message: withDefaults, declare: func(channel *amqp.Channel) error {
+		return errors.Join(declareQueue(queue, true, deadLetterTo(queue+".retry"))(channel),
+			declareQueue(queue+".retry", true, delay)(channel))
 	}}
 	a.consume = s.plainConsumer(a, func(delivery amqp.Delivery) bool {
 		return delivery.Headers["x-death"] != nil || delivery.Body[len(delivery.Body)-1] != '0'
 	})
-	s.onNode(0, a.declare)
+	s.onNode(2, a.declare)
 	return a
 }
 

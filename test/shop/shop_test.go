@@ -75,7 +75,9 @@ func openShop(t *testing.T) *shop {
 	s.stack.WarrenUp()
 	s.outputs = s.stack.Outputs()
 	s.cluster = livetest.Connect(t, s.outputs)
-	s.applications = []*application{s.retryLoop(), s.goClient(t, "returns")}
+	s.applications = []*application{
+		s.retryLoop("payments", "quorum"), s.retryLoop("shipping", "classic"), s.goClient(t, "returns"),
+	}
 	s.inBackground(func(ctx context.Context, _ *application) { s.subscribe(ctx) })
 	return s
 }

@@ -38,7 +38,7 @@ restart(#{<<"imminent">> := IsImminent, <<"allNodes">> := AllNodes}) ->
     Local = [Queue || Queue <- shared_classic_queues(All, node()), AllNodes orelse not has_mirror(Queue)],
     _ = [warren_persist:start(amqqueue:get_pid(Queue)) || IsImminent, Queue <- Local, amqqueue:is_durable(Queue)],
     Stored = lists:append([discarded(Queue, Counts) || {Queue, Counts} <- count_waiting(Local)]),
-    {Targets, Delayed} = dead_letters(All, [amqqueue:get_name(Queue) || Queue <- Local]),
+    {Targets, Delayed} = dead_letters(All, Local),
     #{losses => Stored ++ Delayed, deadLetterTargets => lists:map(fun id/1, Targets)}.
 
 %% stopped returns the queues of a node that restart would have to count, but that have stopped. If the node is not
@@ -186,18 +186,24 @@ stream_counts(Queue) ->
 
 %%% Dead-lettering
 
-%% dead_letters returns those of the named queues that receive dead-lettered messages at most once, which means that
+%% dead_letters returns those of the local queues that receive dead-lettered messages at most once, which means that
 %% RabbitMQ drops these messages while the node is stopped. It also returns a loss for each delay queue that has
 %% messages for one of them. It follows each route once, however many queues share it.
--spec dead_letters([queue()], [name()]) -> {[name()], [loss()]}.
-dead_letters(All, Names) ->
-    Local = maps:from_list([{Name, true} || Name <- Names]),
-    Sources = [{dead_letter_routes(Queue), Queue} || Names =/= [], Queue <- All, dead_letters_at_most_once(Queue)],
-    Reached = maps:from_list([{Routes, [Name || Name <- targets(Routes), is_map_key(Name, Local)]}
-                              || Routes <- lists:usort([Routes || {Routes, _} <- Sources])]),
-    {lists:usort(lists:append(maps:values(Reached))),
-     [Loss#{target => id(Target)}
-      || {Routes, Queue} <- Sources, [Target | _] <- [maps:get(Routes, Reached)], Loss <- delayed(Queue, counts(Queue))]}.
+%%
+%% Nothing is dropped between two durable queues that stop together; see warren_persist.
+-spec dead_letters([queue()], [queue()]) -> {[name()], [loss()]}.
+dead_letters(All, Local) ->
+    Durable = maps:from_list([{amqqueue:get_name(Queue), amqqueue:is_durable(Queue)} || Queue <- Local]),
+    Sources = [{Queue, dead_letter_routes(Queue)} || Local =/= [], Queue <- All, dead_letters_at_most_once(Queue)],
+    Reached = maps:from_list([{Routes, [Name || Name <- targets(Routes), is_map_key(Name, Durable)]}
+                              || Routes <- lists:usort([Routes || {_, Routes} <- Sources])]),
+    Exposed = fun(Source, Routes) ->
+        StopsToo = maps:get(amqqueue:get_name(Source), Durable, false),
+        [Target || Target <- maps:get(Routes, Reached), not (StopsToo andalso maps:get(Target, Durable))]
+    end,
+    AtRisk = [{Source, Targets} || {Source, Routes} <- Sources, [_ | _] = Targets <- [Exposed(Source, Routes)]],
+    {lists:usort(lists:append([Targets || {_, Targets} <- AtRisk])),
+     [Loss#{target => id(Target)} || {Source, [Target | _]} <- AtRisk, Loss <- delayed(Source, counts(Source))]}.
 
 %% If both set the overflow mode, a quorum queue uses the policy.
 -spec dead_letters_at_most_once(queue()) -> boolean().
@@ -319,20 +325,25 @@ self_test(#{quorum := Quorum, stream := Stream}) ->
     Work = warren_self_test:declare(<<"work">>, classic, [
         {<<"x-max-length">>, long, 5}, {<<"x-overflow">>, longstr, <<"reject-publish">>}
     ]),
-    Delay = warren_self_test:declare(<<"delay">>, classic, [{<<"x-dead-letter-exchange">>, longstr, <<"amq.fanout">>}]),
+    Route = [{<<"x-dead-letter-exchange">>, longstr, <<"amq.fanout">>}],
+    Delay = warren_self_test:declare(<<"delay">>, classic, Route),
+    Replicated = warren_self_test:declare(<<"replicated">>, quorum, Route),
     Exchange = rabbit_misc:r(<<"/">>, exchange, <<"amq.fanout">>),
     ok = rabbit_binding:add({binding, Exchange, <<"key">>, rabbit_misc:r(<<"/">>, queue, <<"work">>), []}, <<"warren">>),
     #{losses := [], deadLetterTargets := [#{name := <<"work">>}]} = Restart(false),
     #{losses := []} = stopped(atom_to_binary(node())),
-    #{losses := []} = deletion([Work, Delay, Quorum, Stream]),
+    #{losses := []} = deletion([Work, Replicated, Quorum, Stream]),
 
     ok = warren_self_test:publish(Work, []),
-    #{losses := [#{name := <<"work">>, cause := transient, messages := 1, departed := 0, expiring := false}]} =
-        Restart(true),
-    ok = warren_self_test:publish(Work, []),
     ok = warren_self_test:publish(Delay, [{expiration, <<"600000">>}]),
-    #{losses := [#{cause := transient, messages := 1}, #{name := <<"delay">>, cause := delayed, messages := 1}]} =
-        Restart(false),
+    Waiting = fun(#{losses := Losses}) ->
+        lists:sort([{Name, Count, Expiring}
+                    || #{name := Name, cause := transient, messages := Count, expiring := Expiring} <- Losses])
+    end,
+    [{<<"delay">>, 1, true}, {<<"work">>, 1, false}] = Waiting(Restart(true)),
+    ok = warren_self_test:publish(Work, []),
+    [{<<"delay">>, 1, true}, {<<"work">>, 1, false}] = Waiting(Restart(false)),
     #{losses := [#{cause := deleted, messages := 2, consumers := 0}]} = deletion([Work]),
     [{ok, _} = rabbit_amqqueue:delete(Queue, false, false, <<"warren">>)
-     || Name <- [<<"work">>, <<"delay">>], {ok, Queue} <- [rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, Name))]].
+     || #{<<"name">> := Name} <- [Work, Delay, Replicated],
+        {ok, Queue} <- [rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, Name))]].

@@ -1,6 +1,6 @@
-%% warren_persist makes a durable classic queue store new messages as persistent for a while, because its node is about
-%% to restart. A busy queue is never empty, so the restart would otherwise discard the transient messages that happen
-%% to be in it, although they have been confirmed.
+%% warren_persist makes a durable classic queue keep its messages through a restart of its node that is about to
+%% happen. A busy queue is never empty, so the restart would otherwise discard the confirmed messages that happen to be
+%% in it. For a while, the queue therefore stores new messages as persistent, and dead-letters none during a shutdown.
 %%
 %% A classic queue calls its storage through a module whose name is in its state. This module takes that place, and
 %% passes every call on. It works in RabbitMQ 3.10 and later.
@@ -54,8 +54,23 @@ replace(Old, New, Server) ->
 -spec '$handle_undefined_function'(atom(), list()) -> term().
 '$handle_undefined_function'(Function, [Message | Others]) when Function =:= publish; Function =:= publish_delivered ->
     apply(?STORAGE, Function, [persistent(Message) | Others]);
+'$handle_undefined_function'(fetchwhile, [HasExpired, DeadLetter | Others]) ->
+    apply(?STORAGE, fetchwhile, [HasExpired, unless_stopping(DeadLetter) | Others]);
+'$handle_undefined_function'(ackfold, [DeadLetter | Others]) ->
+    apply(?STORAGE, ackfold, [unless_stopping(DeadLetter) | Others]);
 '$handle_undefined_function'(Function, Arguments) ->
     apply(?STORAGE, Function, Arguments).
+
+%% During a shutdown, the target of an expired or rejected message may have stopped already. DeadLetter sends a message
+%% there, and adds it to those that the queue removes. A message that it skips is in the queue again after the restart.
+-spec unless_stopping(fun((tuple(), term(), list()) -> list())) -> fun((tuple(), term(), list()) -> list()).
+unless_stopping(DeadLetter) ->
+    fun(Message, Tag, Removed) ->
+        case init:get_status() of
+            {stopping, _} -> Removed;
+            _ -> DeadLetter(Message, Tag, Removed)
+        end
+    end.
 
 %% Before RabbitMQ 3.13, a message is a record whose last field is is_persistent. Since then, the annotation d means
 %% durable.

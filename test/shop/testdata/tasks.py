@@ -8,4 +8,4 @@ app = Celery("tasks", broker=os.environ["AMQP_URL"])
 
 @app.task(name="invoice")
 def invoice(number):
-    print("handled", number)
+    print(f"handled {number}")

@@ -60,23 +60,15 @@ func (e NotSafeError) Error() string {
 // policyError means that the command's policy refuses to stop the node.
 type policyError struct{ error }
 
-// RefusedError means that a node must not be restarted, and that waiting will not change that.
-type RefusedError struct{ plan.Refusal }
-
-func (e RefusedError) Error() string { return e.Text() }
-
 // Await waits until the node can be stopped, for as long as the cluster is making progress. If it gives up,
 // the error explains what the operator can do. The error wraps a [NotSafeError] if the action's preconditions
-// are unmet, and is a [LossError] or a [RefusedError] if a restart could lose messages.
+// are unmet, and is a [LossError] if a restart could lose messages.
 func (t Turn) Await(ctx context.Context) error {
 	err := awaitNoLoss(ctx, t.Warn, t.check)
 	if loss, ok := errors.AsType[LossError](err); ok && ctx.Err() == nil {
 		return loss
 	}
 	if refused, ok := errors.AsType[policyError](err); ok {
-		return refused
-	}
-	if refused, ok := errors.AsType[RefusedError](err); ok {
 		return refused
 	}
 	if err != nil {
@@ -106,9 +98,6 @@ func (t Turn) check(ctx context.Context) error {
 func (t Turn) checkState(ctx context.Context, state plan.State) error {
 	if err := t.Policy.Check(state, t.Node); err != nil {
 		return wait.Abort(policyError{err})
-	}
-	if refusal, refused := plan.NewEvaluator(state, t.Desired).RestartRefusal(t.Node); refused {
-		return wait.Abort(RefusedError{refusal})
 	}
 	unmet := NotSafeError(append(t.Action.Unmet(state, t.Desired), plan.PendingStops(state, t.Node)...))
 	if len(unmet) > 0 {

@@ -66,18 +66,3 @@ func TestANodeThatIsStillStoppingDelaysATurn(t *testing.T) {
 	assert.NoError(t, check("rabbit@rabbit1"), "an interrupted stop can be repeated")
 	assert.NoError(t, check("rabbit@rabbit3"), "a node that is down can be repaired")
 }
-
-func TestATurnIsRefusedIfEmptyVotersCouldElectEachOther(t *testing.T) {
-	q := plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: "orders"}, Type: plan.Quorum}
-	state := plan.State{QueuesKnown: true}
-	for _, name := range []plan.NodeName{r1, r2, r3} {
-		q.Replicas = append(q.Replicas, plan.Replica{Node: name, Online: plan.Known(name == r1)})
-		state.Nodes = append(state.Nodes, plan.Node{Name: name, State: plan.Serving})
-	}
-	q.Replicas[0].LogPosition = 10
-	state.Queues = []plan.Queue{q}
-	state.Nodes[1].WithoutData = []plan.QueueID{q.QueueID}
-	turn := Turn{Node: r2, Observe: func(context.Context) (plan.State, error) { return state, nil }}
-
-	assert.ErrorAs(t, turn.Await(t.Context()), new(RefusedError))
-}

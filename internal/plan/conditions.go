@@ -121,12 +121,9 @@ func (p *planner) revive(node NodeName) Action {
 	return a
 }
 
-// undoDrain takes a node out of maintenance mode. Like a boot, this starts an empty voter for each replica
-// whose data the node has lost.
+// undoDrain takes a node out of maintenance mode.
 func (p *planner) undoDrain(node NodeName) Action {
-	return Action{Verb: ReviveNode, Node: node, Preconditions: p.enforced(
-		requires(Drained, node), RuleOnlyCopy.forNode(EmptyVotersHarmless, node),
-	)}
+	return Action{Verb: ReviveNode, Node: node, Preconditions: []Condition{requires(Drained, node)}}
 }
 
 func (p *planner) startApp(node NodeName) Action {
@@ -146,7 +143,6 @@ func (p *planner) restartForgotten(node NodeName) Action {
 func (p *planner) restartStopped(node NodeName) Action {
 	return Action{Verb: RestartNode, Node: node, Preconditions: p.enforced(
 		requires(Stopped, node), requires(NotStopping, node),
-		RuleOnlyCopy.forNode(EmptyVotersHarmless, node),
 	)}
 }
 
@@ -156,7 +152,6 @@ func (p *planner) restartWithoutQueues(node NodeName) Action {
 	return Action{Verb: RestartNode, Node: node, Preconditions: p.enforced(
 		requires(WithoutQueues, node), requires(NotStopping, node), requires(RaftNotRestarting, node),
 		RuleMajority.forNode(DownOrKeepsMajority, node),
-		RuleOnlyCopy.forNode(EmptyVotersHarmless, node),
 	)}
 }
 
@@ -223,7 +218,6 @@ func (p *planner) changeNodes(nodes ...NodeName) Action {
 		a.Preconditions = append(a.Preconditions, p.enforced(
 			RuleOneAtATime.forNode(DownOrOthersServe, n),
 			RuleMajority.forNode(DownOrKeepsMajority, n),
-			RuleOnlyCopy.forNode(EmptyVotersHarmless, n),
 			RuleOwner.forNode(SeriesCompatible, n),
 		)...)
 	}

@@ -53,23 +53,14 @@ func (p *planner) destroy() {
 //  5. New nodes, one at a time.
 //  6. The reconcile job, followed by the deletion of the nodes that have left.
 //
-// A node whose boot would start a dangerous empty voter follows the nodes that may have the data: it comes
-// last in step 4 if it is up, and otherwise last in step 3.
-//
 // If no node is serving or known to have data, all nodes are changed together and may form a new cluster.
 // They may not form one if mayBootstrapTwice reports that this could lead to a second cluster.
 func (p *planner) orderChanges() {
 	var all, down, emptied, notInService, moved, damaged, up, added []NodeName
-	var lastNotInService, lastUp []NodeName
 	for _, want := range p.Desired.Nodes {
 		n := p.Node(want.Name)
 		all = append(all, n.Name)
-		endangersQueues := len(p.endangeredByBoot(n.Name)) > 0
 		switch {
-		case endangersQueues && n.inService():
-			lastUp = append(lastUp, n.Name)
-		case endangersQueues:
-			lastNotInService = append(lastNotInService, n.Name)
 		case n.QueuesStopped && !p.countsAsDown(n):
 			notInService = append(notInService, n.Name)
 		case n.QueuesStopped:
@@ -90,8 +81,7 @@ func (p *planner) orderChanges() {
 			down = append(down, n.Name)
 		}
 	}
-	notInService = append(notInService, lastNotInService...)
-	up = slices.Concat(damaged, up, lastUp)
+	up = append(damaged, up...)
 	p.add(Action{Verb: CancelReconcile})
 	switch {
 	case len(moved)+len(up)+len(notInService) == 0 && !p.AnyNodeHasData():

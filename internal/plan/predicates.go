@@ -41,9 +41,6 @@ const (
 	WithoutQueues Predicate = "WithoutQueues"
 	// RaftNotRestarting holds unless RabbitMQ itself is restarting a Raft system of Node.
 	RaftNotRestarting Predicate = "RaftNotRestarting"
-	// EmptyVotersHarmless holds if the empty voters that Node would start when it boots or is revived cannot
-	// overrule a replica that has data. See [Node.WithoutData].
-	EmptyVotersHarmless Predicate = "EmptyVotersHarmless"
 	// RestartSettled holds unless replicas or virtual hosts on Node have only just been restarted.
 	RestartSettled Predicate = "RestartSettled"
 	// RestartCannotHelp holds if restarting the replica of Queue on Node has failed, or is impossible because
@@ -164,10 +161,9 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 	IsNotMember:  func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Member.Is(false) },
 	IsLeaving:    func(e *Evaluator, c Condition) bool { return !e.Desired.Contains(c.Node) },
 
-	WithoutQueues:       func(e *Evaluator, c Condition) bool { return e.Node(c.Node).QueuesStopped },
-	RaftNotRestarting:   func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).RaftRestarting },
-	EmptyVotersHarmless: func(e *Evaluator, c Condition) bool { return len(e.endangeredByBoot(c.Node)) == 0 },
-	RestartSettled:      func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).RestartSettling },
+	WithoutQueues:     func(e *Evaluator, c Condition) bool { return e.Node(c.Node).QueuesStopped },
+	RaftNotRestarting: func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).RaftRestarting },
+	RestartSettled:    func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).RestartSettling },
 	RestartCannotHelp: queuePredicate(func(e *Evaluator, q *Queue, node NodeName) bool {
 		n := e.Node(node)
 		return !q.NeedsRestartOn(node) && !n.LacksResources() || n.Member.Is(false) || n.HasData.Is(false)
@@ -333,7 +329,7 @@ func (e *Evaluator) allGroups(holds func(Group) bool) bool {
 }
 
 // isStuck reports whether a queue has no majority even though all the nodes with its replicas are serving.
-// Waiting does not help such a queue, and a restart does not make it worse if [EmptyVotersHarmless] holds.
+// Waiting does not help such a queue, and a restart does not make it worse.
 func (e *Evaluator) isStuck(q *Queue) bool {
 	lacksMajority := e.isLeaderless(q) || q.Type == Quorum && !q.HasMajority()
 	return lacksMajority && !slices.ContainsFunc(q.Replicas, func(r Replica) bool {

@@ -106,8 +106,6 @@ const (
 	ChangeWhileUnreachable RefusalKind = "change-while-away"
 	// RunsElsewhere means that a node is serving, but its container is not on any of the stack's hosts.
 	RunsElsewhere RefusalKind = "runs-elsewhere"
-	// EmptyVoter means that a restart of a node could make a queue lose messages. See [EmptyVotersHarmless].
-	EmptyVoter RefusalKind = "empty-voter"
 
 	// HalfDeleted is a notice that no replica of a queue is running, as after an interrupted deletion.
 	HalfDeleted RefusalKind = "half-deleted"
@@ -362,13 +360,6 @@ so a rolling restart cannot apply this change. Either
 		}
 		return fmt.Sprintf("%s is running without its queues, and cannot be restarted because %s. Free some "+
 			"space, or repair the disk.", english.List(r.Nodes), r.Cause)
-	},
-	EmptyVoter: func(r Refusal) string {
-		return fmt.Sprintf("%s must not be restarted: it has lost its data of %s, and the other replicas have "+
-			"no majority. It would start an empty replica, whose vote could erase the remaining messages. Run %s "+
-			"to see whether another replica can be started, and repeat this command once the queue has a leader.\n"+
-			"If the stopped replicas are permanently lost, %s",
-			r.firstNode(), QueueList(r.Queues), r.warren("doctor"), r.salvageAdvice())
 	},
 	ReplicaBehind: func(r Refusal) string {
 		node := r.firstNode().Host()

@@ -91,10 +91,6 @@ func (p *planner) recoverRaftSystem(n Node) {
 	if len(p.Unmet(restart)) > 0 && !p.hasPendingWork() {
 		p.repair()
 	}
-	if refusal, refused := p.RestartRefusal(n.Name); refused && !p.hasPendingWork() {
-		p.refuse(refusal)
-		return
-	}
 	p.try(restart)
 }
 
@@ -112,55 +108,6 @@ func (e *Evaluator) countsAsDown(n Node) bool {
 		}
 	}
 	return serving < majority(len(e.Members))
-}
-
-// endangeredByBoot returns the queues for which a boot of the node would start an empty voter that could help
-// to elect a leader that lacks confirmed messages.
-func (e *Evaluator) endangeredByBoot(node NodeName) []QueueID {
-	var endangered []QueueID
-	for _, id := range e.Node(node).WithoutData {
-		members := e.Desired.Names()
-		if e.QueuesKnown {
-			q, _ := e.Queue(id)
-			// Of two replicas, the other has every confirmed message, and no election succeeds without it.
-			if !q.HasReplicaOn(node) || q.HasLeader() || len(q.Replicas) <= 2 {
-				continue
-			}
-			members = q.Members()
-		}
-		if slices.ContainsFunc(members, func(member NodeName) bool { return e.mayHaveData(member, id) }) {
-			endangered = append(endangered, id)
-		}
-	}
-	return endangered
-}
-
-// mayHaveData reports whether a node may have log entries of a quorum queue. It has none if it has lost the
-// replica's files, or has since started an empty replica. Before RabbitMQ 3.13, the log position can come
-// from outdated metrics, and so proves nothing. Before 4.3, a new replica reports -1, which also stands for
-// an unknown position.
-func (e *Evaluator) mayHaveData(node NodeName, id QueueID) bool {
-	if slices.Contains(e.Node(node).WithoutData, id) {
-		return false
-	}
-	q, _ := e.Queue(id)
-	r, _ := q.ReplicaOn(node)
-	isEmpty := e.HasQuorumQueueAPI() && r.Online.Is(true) && !r.ReceivingSnapshot && r.LogPosition == 0
-	return !isEmpty
-}
-
-// RestartRefusal returns a refusal if [EmptyVotersHarmless] does not hold for a node, and waiting will not
-// change that.
-func (e *Evaluator) RestartRefusal(node NodeName) (refusal Refusal, refused bool) {
-	refusal = Refusal{Kind: EmptyVoter, Rule: RuleOnlyCopy, Nodes: []NodeName{node}, Stack: e.Desired.Stack,
-		CommandNode: e.ServingMember()}
-	for _, id := range e.endangeredByBoot(node) {
-		if q, found := e.Queue(id); found && e.isStuck(&q) {
-			refusal.Queues = append(refusal.Queues, id)
-			refusal.Survivors = append(refusal.Survivors, Survivor{Node: e.survivor(&q), Type: q.Type})
-		}
-	}
-	return refusal, len(refusal.Queues) > 0
 }
 
 // NeedsRepairBeforeStop reports whether a deployment should run [ScopeRepair] before it changes a node with

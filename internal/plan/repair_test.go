@@ -172,96 +172,25 @@ func TestNoJobRestartsReplicasThatCanNeitherStartNorBeRebuilt(t *testing.T) {
 	assert.NotEmpty(t, plan.FindDamage(withoutData(1, 2, 3), desiredStack(plan.ScopeDeployment, 1, 2, 3)))
 }
 
-// If all replicas of a queue are gone, the first node of a rolling restart starts an empty replica. That
-// replica must not hold up the other nodes.
-func TestOnlyAProvablyEmptyReplicaNeedsNoProtection(t *testing.T) {
-	online := plan.Known(true)
-	for _, test := range []struct {
-		name     string
-		version  string
-		survivor plan.Replica
-		canStop  bool
-	}{
-		{"empty", "4.3.6", plan.Replica{Online: online}, true},
-		{"one entry", "4.3.6", plan.Replica{Online: online, LogPosition: 1}, false},
-		{"unknown position", "4.3.6", plan.Replica{Online: online, LogPosition: -1}, false},
-		{"receiving a snapshot", "4.3.6", plan.Replica{Online: online, ReceivingSnapshot: true}, false},
-		{"still reading its log", "4.3.6", plan.Replica{}, false},
-		{"stopped", "4.3.6", plan.Replica{Online: plan.Known(false)}, false},
-		{"position from metrics", "3.10.8", plan.Replica{Online: online}, false},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			state := withNodes(emptied(2, 3), func(n *plan.Node) { n.Version = plan.Known(test.version) }, 1, 2, 3)
-			test.survivor.Node = rabbit(1)
-			state.Queues[0].Leader = ""
-			state.Queues[0].Replicas[0] = test.survivor
-
-			unmet := plan.MaintenanceStop.Action(rabbit(2)).Unmet(*state, desiredStack(plan.ScopeDeployment, 1, 2, 3))
-
-			assert.Equal(t, test.canStop, len(unmet) == 0, "%v", unmet)
-		})
-	}
-}
-
-func TestEmptyVotersCannotOverruleData(t *testing.T) {
+// A node keeps a replica without data from voting, so such a replica is no reason to leave the node broken.
+func TestANodeThatHasLostAReplicaIsRestarted(t *testing.T) {
 	join := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3)
-	deployment := desiredStack(plan.ScopeDeployment, 1, 2, 3)
-	unlisted := withNodes(emptied(3), stopRaft, 1, 2, 3)
-	unlisted.Queues, unlisted.QueuesKnown = nil, false
 	checkScenarios(t, []scenario{
 		{name: "the others have a majority", state: withNodes(emptied(3), stopRaft, 3), desired: join,
 			actions: []string{"restart 3"}},
-		{name: "no replica has data", state: withNodes(emptied(1, 2, 3), stopRaft, 3), desired: join,
+		{name: "the others have no majority", state: withNodes(emptied(2, 3), stopRaft, 3), desired: join,
 			actions: []string{"restart 3"}},
-		{name: "the node is not restarted with the others", state: unlisted, desired: deployment,
-			actions: []string{"cancel-reconcile", "change 1 2", "change 3", "form"}},
-		{name: "serving nodes go last", state: emptied(1, 2), desired: deployment,
-			actions: []string{"cancel-reconcile", "change 3", "change 1", "change 2", "form"}},
 	})
-	assert.Empty(t, plan.Plan(*unlisted, join).Actions)
+}
 
-	decision := plan.Plan(*withNodes(emptied(2, 3), stopRaft, 3), join)
-	assert.Empty(t, decision.Actions)
-	if assert.Len(t, decision.Refusals, 1) {
-		assert.Regexp(t, "rabbit1 rabbitmqctl eval .*force_shrink", decision.Refusals[0].Text())
-	}
-
+func TestOnlyAQueueWithoutAMajorityIsRepairedBeforeAStop(t *testing.T) {
+	deployment := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	stop := plan.MaintenanceStop.Action(rabbit(3))
-	assert.NotEmpty(t, stop.Unmet(*emptied(2, 3), deployment))
 	assert.True(t, plan.NewEvaluator(*crashed(false, 2, 3), deployment).NeedsRepairBeforeStop(stop, rabbit(3)))
 	assert.False(t, plan.NewEvaluator(*crashed(false, 3), deployment).NeedsRepairBeforeStop(stop, rabbit(3)))
 }
 
-func TestANodeIsNotRevivedIfItsEmptyVoterCouldOverruleData(t *testing.T) {
-	drain := func(n *plan.Node) { n.State = plan.Maintenance }
-	ownJoin := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3)
-	otherJoin := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 1)
-
-	for name, desired := range map[string]plan.Desired{
-		"its join job":            ownJoin,
-		"another node's join job": otherJoin,
-		"the reconcile job":       desiredStack(plan.ScopeReconcile, 1, 2, 3),
-		"a scale-in":              desiredStack(plan.ScopeReconcile, 1, 2),
-		"a stop that yields":      withSelf(desiredStack(plan.ScopeStop, 1, 2, 3), 3),
-	} {
-		t.Run(name, func(t *testing.T) {
-			state := withNodes(emptied(2, 3), drain, 2, 3)
-			state.Nodes[0].Unreachable = desired.Self == rabbit(1) // A join only revives others while it waits.
-			assert.Empty(t, revivedNodes(state, desired))
-		})
-	}
-	t.Run("the other replicas have a majority", func(t *testing.T) {
-		assert.Equal(t, []plan.NodeName{rabbit(3)}, revivedNodes(withNodes(emptied(3), drain, 3), ownJoin))
-	})
-	t.Run("another drained node still has its data", func(t *testing.T) {
-		state := withNodes(emptied(2, 3), drain, 2, 3)
-		state.Nodes[0].Unreachable = true
-		state.Nodes[2].WithoutData = nil
-		assert.Equal(t, []plan.NodeName{rabbit(3)}, revivedNodes(state, otherJoin))
-	})
-}
-
-// A restart with Docker would skip the check for empty voters.
+// A restart with Docker would skip the checks of `warren stop`.
 func TestDamageReportsSuggestNoUncheckedRestart(t *testing.T) {
 	for _, kind := range []plan.RefusalKind{plan.NodeFrozen, plan.ReplicaBehind} {
 		text := plan.Refusal{Kind: kind, Stack: "prod", Nodes: []plan.NodeName{rabbit(2)}}.Text()

@@ -137,8 +137,8 @@ type Node struct {
 	DiskError string `json:"diskError,omitempty"`
 	// Starved is true if the node has run out of file descriptors, Erlang processes or Erlang ports.
 	Starved bool `json:"starved,omitempty"`
-	// WithoutData lists the quorum queues whose replica on the node has no data. At its next boot, RabbitMQ
-	// starts an empty voter for each of them.
+	// WithoutData lists the quorum queues whose replica on the node has no data. These replicas stay stopped
+	// until they are rebuilt.
 	WithoutData []QueueID `json:"withoutData,omitempty"`
 	// CrashLooping lists the quorum queues whose replica on the node keeps crashing while it reads its log.
 	CrashLooping []QueueID `json:"crashLooping,omitempty"`

@@ -49,11 +49,10 @@ var conditionTexts = map[Predicate]string{
 	IsNotMember:  "{node} is not a member of the cluster",
 	IsLeaving:    "{node} is not part of the stack",
 
-	WithoutQueues:       "{node} is running without its queues",
-	RaftNotRestarting:   "RabbitMQ has finished restarting the Raft system of {node}",
-	EmptyVotersHarmless: "every queue whose data {node} has lost has a leader and a majority",
-	RestartSettled:      "the restarted replicas and virtual hosts on {node} have kept running for a while",
-	RestartCannotHelp:   "restarting the replica of {queue} on {node} has failed",
+	WithoutQueues:     "{node} is running without its queues",
+	RaftNotRestarting: "RabbitMQ has finished restarting the Raft system of {node}",
+	RestartSettled:    "the restarted replicas and virtual hosts on {node} have kept running for a while",
+	RestartCannotHelp: "restarting the replica of {queue} on {node} has failed",
 
 	ClusterHasMajority:   "a cluster is running with a majority of its members",
 	KeepsMajority:        "every queue and the metadata store have a majority without {node}",

@@ -162,9 +162,6 @@ func (m Maintenance) StopAll(ctx context.Context, o StopOptions) (StopResult, er
 		}
 		defer c.DisruptionLock().Release()
 	}
-	if err := m.checkEmptyVoters(ctx); err != nil {
-		return StopResult{}, fmt.Errorf("no node was stopped: %w", err)
-	}
 	// A node that does not answer only causes a warning, because this is also the last resort for a cluster that
 	// hangs.
 	restart := observe.Restart{AllNodes: true, Unresponsive: true, AcceptLoss: o.AcceptLoss, Warn: m.Progress}
@@ -194,30 +191,6 @@ func (m Maintenance) StopAll(ctx context.Context, o StopOptions) (StopResult, er
 		}
 		return m.stopContainer(ctx, node)
 	})
-}
-
-// checkEmptyVoters returns an [observe.RefusedError] if the next start of a node would let a replica without
-// data vote in a queue that has no majority. Only a running node can tell. A cluster
-// that cannot be observed only causes a warning.
-func (m Maintenance) checkEmptyVoters(ctx context.Context) error {
-	c := m.Cluster
-	// An observation normally takes a few seconds. A cluster that hangs must not delay its restart for long.
-	observeCtx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	state, err := m.observeCluster(observeCtx, c.Nodes()[0])
-	if err != nil {
-		m.Progress.Printf("Could not check whether a node has lost the files of a replica: %v", err)
-		return context.Cause(ctx)
-	}
-	desired := c.Desired()
-	desired.Stack = c.Outputs().QualifiedStack()
-	evaluator := plan.NewEvaluator(state, desired)
-	for _, node := range desired.Names() {
-		if refusal, refused := evaluator.RestartRefusal(node); refused {
-			return observe.RefusedError{Refusal: refusal}
-		}
-	}
-	return nil
 }
 
 // majorityServes reports whether more than half of the nodes accept clients.

@@ -220,13 +220,9 @@ func TestUpFailsOnReplicasThatItCannotRepair(t *testing.T) {
 		s.Stack = stack.ForSubtest(t)
 		testSuspendedFollowers(t, s)
 	})
-	t.Run("a restart would start empty voters", func(t *testing.T) {
+	t.Run("most replicas have lost their data", func(t *testing.T) {
 		s.Stack = stack.ForSubtest(t)
 		testEmptyVoters(t, s)
-	})
-	t.Run("a revive would start an empty voter", func(t *testing.T) {
-		s.Stack = stack.ForSubtest(t)
-		testReviveOfEmptyVoter(t, s)
 	})
 }
 
@@ -264,8 +260,7 @@ func testEmptyVoters(t *testing.T, s *sharedStack) {
 	_, err = s.Up(t.Context())
 
 	const advice = `rabbit_quorum_queue:force_shrink_member_to_current_member(<<"/">>, <<"kept">>).`
-	require.ErrorContains(t, err, "rabbit2 must not be restarted")
-	require.ErrorContains(t, err, advice)
+	require.ErrorContains(t, err, `There is no leader with a majority for "kept"`)
 	for _, node := range []string{"rabbit2", "rabbit3"} {
 		s.eval(node, `undefined = whereis('%2F_kept').`)
 	}
@@ -275,29 +270,4 @@ func testEmptyVoters(t *testing.T, s *sharedStack) {
 	queue, err := openConfirmChannel(t, s.c).QueueDeclarePassive("kept", true, false, false, false, nil)
 	require.NoError(t, err)
 	assert.Equal(t, 1, queue.Messages)
-}
-
-func testReviveOfEmptyVoter(t *testing.T, s *sharedStack) {
-	channel := declareOnFirstNode(t, s, "drained", amqp.Table{"x-queue-type": "quorum"})
-	publishConfirmed(t, channel, "drained")
-	s.onReplicas("force_delete_server", "drained", "rabbit2", "rabbit3")
-	s.awaitState(t, func(state plan.State) bool {
-		return len(state.Nodes[1].WithoutData) > 0 && len(state.Nodes[2].WithoutData) > 0
-	})
-	s.Run("rabbit2", "rabbitmq-upgrade", "drain")
-	s.awaitState(t, func(state plan.State) bool { return state.Nodes[1].State == plan.Maintenance })
-
-	state, err := s.c.ObserveFromNode(t.Context(), s.c.Nodes()[0])
-	require.NoError(t, err)
-	join := s.c.Desired()
-	join.Scope, join.Self = plan.ScopeJoin, state.Nodes[1].Name
-	decision := plan.Plan(state, join)
-
-	assert.Empty(t, decision.Actions)
-	assert.Contains(t, decision.Waiting,
-		plan.Condition{Predicate: plan.EmptyVotersHarmless, Rule: plan.RuleOnlyCopy, Node: join.Self})
-
-	// RabbitMQ itself does not protect the remaining data.
-	s.Run("rabbit2", "rabbitmq-upgrade", "revive")
-	s.eval("rabbit2", `true = is_pid(whereis('%2F_drained')).`)
 }

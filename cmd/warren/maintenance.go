@@ -84,7 +84,7 @@ With --all, all nodes stop at once. Clients must wait until the cluster is start
 // addAcceptLossFlag adds the flag that overrules an [observe.LossError] to a command.
 func addAcceptLossFlag(cmd *cobra.Command, value *bool) {
 	cmd.Flags().BoolVar(value, observe.AcceptLossFlag, false,
-		"continue even if that discards messages, such as transient messages in the classic queues of a node")
+		"continue even if that discards messages, such as transient messages when their node restarts")
 }
 
 // stopNodes stops the node named in args, or all nodes if args is empty.

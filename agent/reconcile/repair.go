@@ -110,8 +110,9 @@ func (g lossGuard) Do(ctx context.Context, action plan.Action, state plan.State)
 	node, _ := state.Node(action.Node)
 	restartsNode := action.Verb == plan.RestartNode && node.QueuesStopped
 	restartsVHosts := action.Verb == plan.RestartProcesses && len(node.StoppedServices) > 0
+	isLeaving := func(c plan.Condition) bool { return c.Predicate == plan.IsLeaving }
 	removesNode := action.Verb == plan.DrainNode && plan.RestartMayDiscard(state, node.Name) &&
-		slices.ContainsFunc(action.Preconditions, func(c plan.Condition) bool { return c.Predicate == plan.IsLeaving })
+		slices.ContainsFunc(action.Preconditions, isLeaving)
 	if restartsNode || restartsVHosts || removesNode {
 		err := observe.Restart{
 			Node: node.Name, Evaluate: g.evaluator(string(node.Name)), AlreadyStopped: restartsVHosts,

@@ -55,7 +55,9 @@ func (s *LiveState) ForecastStop(
 }
 
 // ForecastDepartures calls [LiveState.ForecastStop] for each node whose data the deployment deletes.
-func (s *LiveState) ForecastDepartures(ctx context.Context, cluster *topology.Cluster, warn progress.Func) error {
+func (s *LiveState) ForecastDepartures(
+	ctx context.Context, cluster *topology.Cluster, warn progress.Func,
+) error {
 	return parallel.All(s.allData(), func(data nodeData) error {
 		n := topology.Node{Name: data.node}
 		if data.inPlace || !plan.RestartMayDiscard(s.Observed, plan.NodeName(n.NodeName())) {

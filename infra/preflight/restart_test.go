@@ -79,16 +79,19 @@ func TestANodeThatIsNeededIsNotChanged(t *testing.T) {
 		secondGroup := order[1]
 		require.Equal(t, "rabbit2", secondGroup.Nodes[0].Name)
 		assert.NoError(t,
-			live.AwaitSafeToStop(t.Context(), engines, engines.On(""), cluster, secondGroup, secondGroup.Nodes[0], nil, nil))
+			live.AwaitSafeToStop(t.Context(), engines, engines.On(""), cluster, secondGroup,
+				secondGroup.Nodes[0], nil, nil))
 
 		docker.Run = enginetest.Prints(agentView(t, "rabbit@rabbit3"))
-		err = live.AwaitSafeToStop(t.Context(), engines, engines.On(""), cluster, secondGroup, secondGroup.Nodes[0], nil, nil)
+		err = live.AwaitSafeToStop(t.Context(), engines, engines.On(""), cluster, secondGroup,
+			secondGroup.Nodes[0], nil, nil)
 		assert.ErrorContains(t, err,
 			"rabbit2 was not restarted: that is not safe until all other members are serving")
 		thirdGroup := order[2]
 		live.Observed.Nodes[2].State = plan.Down
 		assert.NoError(t,
-			live.AwaitSafeToStop(t.Context(), engines, engines.On(""), cluster, thirdGroup, thirdGroup.Nodes[0], nil, nil),
+			live.AwaitSafeToStop(t.Context(), engines, engines.On(""), cluster, thirdGroup,
+				thirdGroup.Nodes[0], nil, nil),
 			"a node that is down may be replaced to bring it back")
 	})
 }
@@ -128,11 +131,13 @@ func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 	require.NoError(t, err)
 	together := Group{Nodes: cluster.Nodes[:2]}
 	assert.NoError(t,
-		live.AwaitSafeToStop(t.Context(), docker.Group(), docker.Group().On(""), cluster, together, cluster.Nodes[1], nil, nil),
+		live.AwaitSafeToStop(t.Context(), docker.Group(), docker.Group().On(""), cluster, together,
+			cluster.Nodes[1], nil, nil),
 		"rabbit1 and rabbit2 are still down")
 	docker.Run = enginetest.Prints(agentView(t, "rabbit@rabbit1"))
 	assert.ErrorContains(t,
-		live.AwaitSafeToStop(t.Context(), docker.Group(), docker.Group().On(""), cluster, together, cluster.Nodes[1], nil, nil),
+		live.AwaitSafeToStop(t.Context(), docker.Group(), docker.Group().On(""), cluster, together,
+			cluster.Nodes[1], nil, nil),
 		"rabbit2 was down when the deployment began, but is serving now. Run `pulumi up` again")
 }
 

@@ -48,8 +48,9 @@ type answer struct {
 	DeadLetterTargets []plan.QueueID
 }
 
-func ask(ctx context.Context, evaluate erlang.Evaluator, function string, argument any) (a answer, err error) {
-	err = wait.WithTimeout(ctx, lossQueryTimeout, func(ctx context.Context) error {
+func ask(ctx context.Context, evaluate erlang.Evaluator, function string, argument any) (answer, error) {
+	var a answer
+	err := wait.WithTimeout(ctx, lossQueryTimeout, func(ctx context.Context) error {
 		return erlang.Loss(function, argument).Run(ctx, evaluate, &a)
 	})
 	return a, err
@@ -171,7 +172,7 @@ func (r Restart) unchecked(ctx context.Context, err error) error {
 // a new lowest number of messages counts as progress, so a queue that grows or fluctuates ends the wait.
 func awaitNoLoss(ctx context.Context, report progress.Func, check func(context.Context) error) error {
 	fewest, reportedAt := math.MaxInt, time.Now()
-	err := wait.WhileProgressing(ctx, turnStallTimeout, time.Second, "its turn", func(ctx context.Context) error {
+	staged := func(ctx context.Context) error {
 		err := check(ctx)
 		loss, isLoss := errors.AsType[LossError](err)
 		if !isLoss {
@@ -183,7 +184,8 @@ func awaitNoLoss(ctx context.Context, report progress.Func, check func(context.C
 		}
 		fewest = min(fewest, plan.Losses(loss).Messages())
 		return wait.AtStage(fewest, err)
-	})
+	}
+	err := wait.WhileProgressing(ctx, turnStallTimeout, time.Second, "its turn", staged)
 	if loss, isLoss := errors.AsType[LossError](err); isLoss && ctx.Err() == nil {
 		return loss
 	}

@@ -31,7 +31,8 @@ func answering(next func() *answer) erlang.Evaluator {
 }
 
 func TestARestartEitherWaitsWithAnOverrideOrNamesItsLoss(t *testing.T) {
-	const counts = `300 transient messages of "work"`
+	const count = `300 transient messages of "work"`
+	exposed := &answer{DeadLetterTargets: []plan.QueueID{work}}
 	backlog := &answer{Losses: plan.Losses{{QueueID: work, Cause: plan.Transient, Messages: 300}}}
 	for name, test := range map[string]struct {
 		restart                Restart
@@ -40,11 +41,11 @@ func TestARestartEitherWaitsWithAnOverrideOrNamesItsLoss(t *testing.T) {
 	}{
 		"nothing to lose":            {answer: &answer{}},
 		"no stopped queue":           {restart: Restart{AlreadyStopped: true}, answer: &answer{}},
-		"a backlog":                  {answer: backlog, wantError: counts},
-		"a failed node that answers": {restart: Restart{Unresponsive: true}, answer: backlog, wantError: counts},
-		"an accepted loss":           {restart: Restart{AcceptLoss: true}, answer: backlog, wantWarning: counts},
-		"a stopped queue":            {restart: Restart{AlreadyStopped: true}, answer: backlog, wantWarning: counts},
-		"a dead-letter target":       {answer: &answer{DeadLetterTargets: []plan.QueueID{work}}, wantWarning: `"work"`},
+		"a backlog":                  {answer: backlog, wantError: count},
+		"a failed node that answers": {restart: Restart{Unresponsive: true}, answer: backlog, wantError: count},
+		"an accepted loss":           {restart: Restart{AcceptLoss: true}, answer: backlog, wantWarning: count},
+		"a stopped queue":            {restart: Restart{AlreadyStopped: true}, answer: backlog, wantWarning: count},
+		"a dead-letter target":       {answer: exposed, wantWarning: `"work"`},
 		"no answer":                  {wantError: "cannot check"},
 		"no answer, accepted":        {restart: Restart{AcceptLoss: true}, wantWarning: "could not be checked"},
 		"no answer from a failed node": {
@@ -95,7 +96,9 @@ func TestAForecastRefusesUnlessWaitingHelps(t *testing.T) {
 			refuses: true, within: 2 * unattendedTimeout,
 		},
 		"consumers that acknowledge nothing": {
-			at:      func(s int) plan.Loss { return plan.Loss{Cause: plan.Transient, Messages: 100 + s, Consumers: 1} },
+			at: func(s int) plan.Loss {
+				return plan.Loss{Cause: plan.Transient, Messages: 100 + s, Consumers: 1}
+			},
 			refuses: true, within: turnStallTimeout,
 		},
 		"a busy queue that is never empty": {

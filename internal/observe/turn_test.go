@@ -9,8 +9,8 @@ import (
 	"warren/internal/plan"
 )
 
-// turnWithClassicQueue returns the turn of a node in the given state that has a durable classic queue. The node
-// gives the answer a when it is asked what its restart would discard, or does not respond if that is nil.
+// turnWithClassicQueue returns the turn of a node in the given state that has a durable classic queue. The
+// node gives the answer a when asked what its restart would discard, or does not respond if that is nil.
 func turnWithClassicQueue(nodeState plan.NodeState, a *answer) Turn {
 	const node = "rabbit@rabbit1"
 	state := plan.State{

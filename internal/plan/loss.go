@@ -80,8 +80,8 @@ func (l Loss) String() string {
 var remedies = map[LossCause]string{
 	Transient: "A classic queue only keeps persistent messages (delivery mode 2) when its node restarts: have " +
 		"the others consumed, or move them to a quorum queue with `warren move-queue`.",
-	NotDurable: "A queue that is not durable ends with its node: have its messages consumed, or move them to a " +
-		"quorum queue with `warren move-queue`.",
+	NotDurable: "A queue that is not durable ends with its node: have its messages consumed, or move them " +
+		"to a quorum queue with `warren move-queue`.",
 	OverLimit: "A classic queue that restarts drops the messages over its length limit, even with " +
 		"reject-publish: pause its publishers until its ready and unacknowledged messages fit, or raise the " +
 		"limit with `warren declare`.",
@@ -148,7 +148,8 @@ func (losses Losses) Persisting(later Losses) (persisting Losses) {
 func RestartMayDiscard(s State, node NodeName) bool {
 	n, _ := s.Node(node)
 	isAtRisk := func(q Queue) bool { return q.Type == Classic && !q.temporary() && q.HasReplicaOn(node) }
-	return (n.Running() || n.State == StateUnknown) && (!s.QueuesKnown || slices.ContainsFunc(s.Queues, isAtRisk))
+	mayBeRunning := n.Running() || n.State == StateUnknown
+	return mayBeRunning && (!s.QueuesKnown || slices.ContainsFunc(s.Queues, isAtRisk))
 }
 
 // temporary reports whether RabbitMQ deletes the queue when its clients have gone.

@@ -60,6 +60,7 @@ func TestABackupAvoidsANodeIfAnotherWillDo(t *testing.T) {
 	nodes := func(state *plan.State) []plan.NodeName { return plan.Backup(*state, rabbit(1)).Nodes }
 	assert.Equal(t, []plan.NodeName{rabbit(2)}, nodes(serving(3)))
 	assert.Equal(t, []plan.NodeName{rabbit(2)}, nodes(serving(3, quorum("a", 1, 2, 3))))
-	assert.Equal(t, []plan.NodeName{rabbit(2), rabbit(3)}, nodes(serving(3, quorum("a", 1, 2), quorum("b", 1, 3))))
+	assert.Equal(t, []plan.NodeName{rabbit(2), rabbit(3)},
+		nodes(serving(3, quorum("a", 1, 2), quorum("b", 1, 3))))
 	assert.Equal(t, []plan.NodeName{rabbit(1)}, nodes(serving(3, quorum("a", 1, 2, 3), classic("b", 1))))
 }

@@ -54,7 +54,9 @@ func takeSnapshot(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 
 // planBackup chooses the nodes to copy. If it can, it avoids those whose restart would discard messages. It
 // returns an error if one of the chosen nodes is not going to get its turn.
-func planBackup(ctx context.Context, c *cluster.Cluster, state plan.State, o Options) (plan.BackupPlan, error) {
+func planBackup(
+	ctx context.Context, c *cluster.Cluster, state plan.State, o Options,
+) (plan.BackupPlan, error) {
 	var avoid []plan.NodeName
 	for _, node := range c.Nodes() {
 		// A node with a durable classic queue has to be copied in any case.

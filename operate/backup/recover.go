@@ -223,7 +223,9 @@ func (r *survivors) save(ctx context.Context, to io.Writer, name string, o *Opti
 	}
 	// A survivor without a majority may be unable to answer, which only causes a warning.
 	restart := observe.Restart{AllNodes: true, Unresponsive: true, AcceptLoss: o.AcceptLoss, Warn: o.Progress}
-	err = parallel.All(r.running, func(n topology.NodeOutput) error { return c.RestartOf(n, restart).Check(ctx) })
+	err = parallel.All(r.running, func(n topology.NodeOutput) error {
+		return c.RestartOf(n, restart).Check(ctx)
+	})
 	if err != nil {
 		return "", fmt.Errorf("nothing was changed: the surviving nodes must be stopped, but %w", err)
 	}

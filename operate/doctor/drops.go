@@ -191,9 +191,9 @@ func explainDefaultLimit(e *Examination, limits deliveryLimits) (string, []strin
 	explanation := "By default, a quorum queue drops a message that has failed more than 20 times, for " +
 		"example while its consumer's database is down. The dropped messages cannot be brought back."
 	return explanation, []string{
-		"# A deployment removes the default limit with an operator policy:", e.upCommand(),
-		"# Only one operator policy applies to a queue. If that is one of your own, add delivery-limit: -1 to it:",
-		dockerExec(e.anyNode(), "rabbitmqctl", "list_operator_policies", "--vhost", limits.byDefault[0].VHost),
+		"# The nodes remove the default limit by themselves, unless `warren status` lists that feature as",
+		"# disabled. Until that works again, set delivery-limit: -1 in the policies of these queues:",
+		dockerExec(e.anyNode(), "rabbitmqctl", "list_policies", "--vhost", limits.byDefault[0].VHost),
 	}
 }
 

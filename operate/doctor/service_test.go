@@ -141,7 +141,7 @@ func serviceDiagnosisTests() []diagnosisTest {
 			insideRabbit2(inspection{Stuck: []stuckQueue{{QueueID: haQueue, Messages: 3}}})},
 		{"dead-letters-stuck", "full or unavailable: dead", "warren declare",
 			insideRabbit2(inspection{Stuck: []stuckQueue{{haQueue, 3, []string{"dead"}}}})},
-		{"dropped-at-default-limit", "ha_queue", "list_operator_policies", func(e *examinationFixture) {
+		{"dropped-at-default-limit", "ha_queue", "list_policies", func(e *examinationFixture) {
 			e.Status.Dropped = &Drops{}
 			e.Status.Dropped.DeliveryLimit = 3
 			e.Status.service.deliveryLimits.byDefault = []plan.QueueID{haQueue}

@@ -36,7 +36,7 @@ type application struct {
 	mayLoseTail bool
 }
 
-// jobTime is how long a consumer needs for a message. It is long enough that a busy queue is hardly ever empty.
+// jobTime is how long a consumer needs for a message. It keeps a busy queue from being empty for long.
 const jobTime = 40 * time.Millisecond
 
 // withDefaults returns a message with default properties, which make it transient.
@@ -137,7 +137,8 @@ func (s *shop) celery(t *testing.T) *application {
 	a.message = func(number string) amqp.Publishing {
 		return amqp.Publishing{
 			DeliveryMode: amqp.Persistent, ContentType: "application/json", ContentEncoding: "utf-8",
-			Headers: amqp.Table{"task": "invoice", "id": rand.Text()}, Body: fmt.Appendf(nil, "[[%s], {}, {}]", number),
+			Headers: amqp.Table{"task": "invoice", "id": rand.Text()},
+			Body:    fmt.Appendf(nil, "[[%s], {}, {}]", number),
 		}
 	}
 	a.consume = func(ctx context.Context, handled func(string)) {

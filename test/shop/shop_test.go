@@ -162,7 +162,8 @@ func (s *shop) run(t *testing.T, args ...string) (string, bool) {
 	t.Helper()
 	began := time.Now()
 	output, err := s.stack.ForSubtest(t).Warren(args...).CombinedOutput()
-	t.Logf("warren %s (%.0f s, error: %v)\n%s", strings.Join(args, " "), time.Since(began).Seconds(), err, output)
+	t.Logf("warren %s (%.0f s, error: %v)\n%s", strings.Join(args, " "), time.Since(began).Seconds(),
+		err, output)
 	return string(output), err == nil
 }
 
@@ -194,7 +195,7 @@ func (s *shop) mustRefuse(t *testing.T, args ...string) string {
 	return output
 }
 
-// deploymentIsRefused requires that the preview and the deployment both refuse, and returns the latter's output.
+// deploymentIsRefused requires that the preview and `warren up` both refuse, and returns the output of up.
 func (s *shop) deploymentIsRefused(t *testing.T, flags ...string) string {
 	t.Helper()
 	s.mustRefuse(t, append([]string{"preview"}, flags...)...)

@@ -12,7 +12,8 @@ import (
 )
 
 func TestDamageThatWouldDropMessagesIsNotInjected(t *testing.T) {
-	answer := base64.StdEncoding.EncodeToString([]byte(`{"result": {"losses": [{"name": "invoices", "messages": 1}]}}`))
+	const result = `{"result": {"losses": [{"name": "invoices", "messages": 1}]}}`
+	answer := base64.StdEncoding.EncodeToString([]byte(result))
 	engine := &enginetest.Fake{Run: func(command []string) (string, int) {
 		assert.Contains(t, command, "eval")
 		return "warren-answer:" + answer + "\n", 0

@@ -74,7 +74,7 @@ func Node(function string, argument any) Call {
 	return Call{module: module{"warren_node", nodeSource}, function: function, argument: argument}
 }
 
-// Loss returns a call of a function in warren_loss.erl, which finds the messages that an action would discard.
+// Loss returns a call of a function in warren_loss.erl, which finds what an action would discard.
 func Loss(function string, argument any) Call {
 	return Call{
 		module: module{"warren_loss", lossSource}, function: function, argument: argument,

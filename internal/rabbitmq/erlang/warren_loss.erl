@@ -109,8 +109,10 @@ over_limit(Queue, #{persistent := Messages, persistent_bytes := Bytes}) ->
         end
     end,
     case setting(<<"overflow">>, Queue) of
-        <<"reject-publish", _/binary>> -> max(Excess(Messages, <<"max-length">>), Excess(Bytes, <<"max-length-bytes">>));
-        _ -> 0
+        <<"reject-publish", _/binary>> ->
+            max(Excess(Messages, <<"max-length">>), Excess(Bytes, <<"max-length-bytes">>));
+        _ ->
+            0
     end.
 
 %%% Deletions

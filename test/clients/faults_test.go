@@ -346,8 +346,12 @@ func TestOutageWithManyConsumersDropsNothing(t *testing.T) {
 		proxyURL := changeURI(t, leaderURL, func(u *url.URL) { u.Host = proxy.address() })
 		consumeThroughAnOutage(t, proxyURL, lowLimit, func() { proxy.closeConnections() })
 	})
-	// Here, two thirds of the consumers are connected to the nodes that are killed.
 	t.Run("through the load balancer", func(t *testing.T) {
+		// As above, all consumers must be on the surviving node, because consumers that die with their node cost
+		// deliveries too. The other nodes listen again when they are restarted.
+		for _, node := range outputs.Nodes[1:] {
+			newEngine(t).exec(node.Container, "rabbitmqctl", "suspend_listeners")
+		}
 		consumeThroughAnOutage(t, outputs.AMQPURL, lowLimit, func() {})
 	})
 }

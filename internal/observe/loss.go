@@ -77,6 +77,9 @@ type Restart struct {
 	Evaluate erlang.Evaluator
 	// AllNodes is true if the other nodes stop too, so that their mirrors save nothing.
 	AllNodes bool
+	// Drains is true if the node is drained before it stops. The classic queues on the other nodes can then
+	// postpone dead-lettering until it is back.
+	Drains bool
 	// AlreadyStopped is true if the restart only concerns queues that have stopped, because their virtual host
 	// has stopped or their node hangs. For a node that hangs, Evaluate must use another node.
 	AlreadyStopped bool
@@ -93,7 +96,8 @@ func (r Restart) ask(ctx context.Context, imminent bool) (answer, error) {
 	if r.AlreadyStopped {
 		return ask(ctx, r.Evaluate, "stopped", r.Node)
 	}
-	return ask(ctx, r.Evaluate, "restart", map[string]bool{"imminent": imminent, "allNodes": r.AllNodes})
+	return ask(ctx, r.Evaluate, "restart",
+		map[string]bool{"imminent": imminent, "allNodes": r.AllNodes, "drains": r.Drains})
 }
 
 // Losses returns what the restart would discard at this moment. It changes nothing.

@@ -130,7 +130,7 @@ func (t Turn) Forecast(ctx context.Context, state plan.State) error {
 func (t Turn) restart(state plan.State) Restart {
 	node, _ := state.Node(t.Node)
 	return Restart{
-		Node: t.Node, Evaluate: t.Evaluate, Unresponsive: node.Unresponsive(),
+		Node: t.Node, Evaluate: t.Evaluate, Unresponsive: node.Unresponsive(), Drains: !node.QueuesStopped,
 		AcceptLoss: t.Desired.AcceptLoss, Warn: t.Warn,
 	}
 }

@@ -65,11 +65,18 @@ func TestRestartsOfClassicDeadLetterTargets(t *testing.T) {
 	output, err := s.Warren(backup...).CombinedOutput()
 	t.Logf("%s", output)
 	require.Error(t, err)
-	for _, source := range []string{"classic", "quorum", "classic-own-ttl", "quorum-own-ttl"} {
+	for _, source := range []string{"quorum", "quorum-own-ttl"} {
 		assert.Regexp(t, `1 message of "`+source+`"[^;]* classic queue "`+source+`-target".*--accept-loss`,
 			string(output))
 	}
-	assert.NotRegexp(t, `"rejections"|"safe"|"together"`, string(output))
+	assert.NotRegexp(t, `"rejections"|"safe"|"together"|"classic`, string(output))
+
+	// When all nodes stop, a classic queue cannot postpone its dead letters for another node.
+	output, err = s.Warren("stop", "--all", "--yes").CombinedOutput()
+	require.Error(t, err, "%s", output)
+	assert.Regexp(t, `1 message of "classic" `, string(output))
+	assert.Regexp(t, `1 message of "classic-own-ttl" `, string(output))
+	assert.NotContains(t, string(output), `"together"`)
 	require.Equal(t, started, startTimes(t, c), "no node may be restarted")
 
 	// The classic queues of a drained node still receive dead-lettered messages.
@@ -78,13 +85,13 @@ func TestRestartsOfClassicDeadLetterTargets(t *testing.T) {
 	require.NoError(t, err)
 	output, err = s.Warren("stop", node.Name, "--yes").CombinedOutput()
 	require.Error(t, err, "%s", output)
-	assert.Regexp(t, `on the way to the classic queue "classic-target"`, string(output))
+	assert.Regexp(t, `on the way to the classic queue "quorum-target"`, string(output))
 	require.Equal(t, started, startTimes(t, c), "no node may be restarted")
 	_, err = c.Run(t.Context(), node.Container, "rabbitmq-upgrade", "revive")
 	require.NoError(t, err)
 
 	channel = connect(t, endpointOf(c, node))
-	for _, queue := range []string{"classic", "quorum", "classic-own-ttl", "quorum-own-ttl"} {
+	for _, queue := range []string{"quorum", "quorum-own-ttl"} {
 		_, err := channel.QueuePurge(queue, false)
 		require.NoError(t, err)
 	}

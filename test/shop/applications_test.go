@@ -91,8 +91,8 @@ func (s *shop) plainConsumer(
 }
 
 // retryLoop fails every tenth message once. A queue with a TTL then dead-letters it back to the work queue.
-// Both queues are on the last node, or are led by it.
-func (s *shop) retryLoop(queue, queueType string) *application {
+// The work queue is on the last node, and the delay queue on delayNode.
+func (s *shop) retryLoop(queue, queueType string, delayNode int) *application {
 	deadLetterTo := func(target string) amqp.Table {
 		return amqp.Table{
 			"x-queue-type": queueType, "x-queue-leader-locator": "client-local",
@@ -108,6 +108,7 @@ func (s *shop) retryLoop(queue, queueType string) *application {
 	a.consume = s.plainConsumer(a, func(delivery amqp.Delivery) bool {
 		return delivery.Headers["x-death"] != nil || delivery.Body[len(delivery.Body)-1] != '0'
 	})
+	s.onNode(delayNode, declareQueue(queue+".retry", true, delay))
 	s.onNode(2, a.declare)
 	return a
 }

@@ -76,7 +76,7 @@ func openShop(t *testing.T) *shop {
 	s.outputs = s.stack.Outputs()
 	s.cluster = livetest.Connect(t, s.outputs)
 	s.applications = []*application{
-		s.retryLoop("payments", "quorum"), s.retryLoop("shipping", "classic"), s.goClient(t, "returns"),
+		s.retryLoop("payments", "quorum", 2), s.retryLoop("shipping", "classic", 2), s.goClient(t, "returns"),
 	}
 	s.inBackground(func(ctx context.Context, _ *application) { s.subscribe(ctx) })
 	return s
@@ -87,7 +87,8 @@ func openWholeShop(t *testing.T) *shop {
 	for node := range s.outputs.Nodes {
 		s.applications = append(s.applications, s.plain(fmt.Sprint("mail-", node+1), true, node))
 	}
-	s.applications = append(s.applications, s.plain("audit", false, 2), s.celery(t))
+	s.applications = append(s.applications, s.retryLoop("refunds", "classic", 1), s.plain("audit", false, 2),
+		s.celery(t))
 	return s
 }
 

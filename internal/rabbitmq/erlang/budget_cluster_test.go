@@ -69,7 +69,7 @@ func TestLargeArgumentsDoNotUseUpTheBudget(t *testing.T) {
 			map[string]any{"x-queue-type": "classic", "flags": make([]bool, 55_000)})
 	}
 	for _, call := range []erlang.Call{
-		erlang.Loss("restart", map[string]bool{"imminent": true, "allNodes": false}),
+		erlang.Loss("restart", map[string]bool{"imminent": true, "allNodes": false, "drains": true}),
 		erlang.Node("quorum_groups", nil), erlang.Replicas("survey", nil),
 		erlang.Doctor("limited_queues", nil), erlang.Doctor("crashed_queues", nil),
 	} {

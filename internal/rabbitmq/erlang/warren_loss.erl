@@ -33,13 +33,31 @@
 %% If the restart is imminent, the node's durable queues first begin to store new messages as persistent. Their
 %% numbers of transient messages can then only fall, however busy they are, and stay at zero until the restart.
 -spec restart(#{binary() => boolean()}) -> #{losses := [loss()], deadLetterTargets := [map()]}.
-restart(#{<<"imminent">> := IsImminent, <<"allNodes">> := AllNodes}) ->
+restart(#{<<"imminent">> := IsImminent, <<"allNodes">> := AllNodes, <<"drains">> := Drains}) ->
     All = warren_budget:queues(),
     Local = [Queue || Queue <- shared_classic_queues(All, node()), AllNodes orelse not has_mirror(Queue)],
-    _ = [warren_persist:start(amqqueue:get_pid(Queue)) || IsImminent, Queue <- Local, amqqueue:is_durable(Queue)],
+    _ = [warren_persist:start(amqqueue:get_pid(Queue), node())
+         || IsImminent, Queue <- Local, amqqueue:is_durable(Queue)],
     Stored = lists:append([discarded(Queue, Counts) || {Queue, Counts} <- count_waiting(Local)]),
-    {Targets, Delayed} = dead_letters(All, Local),
+    Postpones = fun(Source) -> can_postpone(Source, Drains) andalso (not IsImminent orelse prepare(Source)) end,
+    {Targets, Delayed} = dead_letters(All, Local, Postpones),
     #{losses => Stored ++ Delayed, deadLetterTargets => lists:map(fun id/1, Targets)}.
+
+%% can_postpone returns true if a queue can keep its dead letters until this node is back. A queue on another node only
+%% learns of the restart from a drain.
+-spec can_postpone(queue(), boolean()) -> boolean().
+can_postpone(Source, Drains) ->
+    amqqueue:get_type(Source) =:= rabbit_classic_queue andalso amqqueue:is_durable(Source) andalso
+        not has_mirror(Source) andalso (Drains orelse amqqueue:qnode(Source) =:= node()).
+
+%% This fails if the queue's node is down, or cannot load the module.
+-spec prepare(queue()) -> boolean().
+prepare(Source) ->
+    try
+        warren_persist:start(amqqueue:get_pid(Source)) =:= ok
+    catch
+        _:_ -> false
+    end.
 
 %% stopped returns the queues of a node that restart would have to count, but that have stopped. If the node is not
 %% this node, it is taken to have failed, together with all its queues.
@@ -192,16 +210,19 @@ stream_counts(Queue) ->
 %% RabbitMQ drops these messages while the node is stopped. It also returns a loss for each delay queue that has
 %% messages for one of them. It follows each route once, however many queues share it.
 %%
-%% Nothing is dropped between two durable queues that stop together; see warren_persist.
--spec dead_letters([queue()], [queue()]) -> {[name()], [loss()]}.
-dead_letters(All, Local) ->
+%% Nothing is dropped if the target is durable, and Postpones returns true for the source.
+-spec dead_letters([queue()], [queue()], fun((queue()) -> boolean())) -> {[name()], [loss()]}.
+dead_letters(All, Local, Postpones) ->
     Durable = maps:from_list([{amqqueue:get_name(Queue), amqqueue:is_durable(Queue)} || Queue <- Local]),
     Sources = [{Queue, dead_letter_routes(Queue)} || Local =/= [], Queue <- All, dead_letters_at_most_once(Queue)],
     Reached = maps:from_list([{Routes, [Name || Name <- targets(Routes), is_map_key(Name, Durable)]}
                               || Routes <- lists:usort([Routes || {_, Routes} <- Sources])]),
     Exposed = fun(Source, Routes) ->
-        StopsToo = maps:get(amqqueue:get_name(Source), Durable, false),
-        [Target || Target <- maps:get(Routes, Reached), not (StopsToo andalso maps:get(Target, Durable))]
+        Targets = maps:get(Routes, Reached),
+        case Targets =/= [] andalso Postpones(Source) of
+            true -> [Target || Target <- Targets, not maps:get(Target, Durable)];
+            false -> Targets
+        end
     end,
     AtRisk = [{Source, Targets} || {Source, Routes} <- Sources, [_ | _] = Targets <- [Exposed(Source, Routes)]],
     {lists:usort(lists:append([Targets || {_, Targets} <- AtRisk])),
@@ -323,7 +344,9 @@ id({resource, VHost, queue, Name}) -> #{vhost => VHost, name => Name}.
 
 -spec self_test(map()) -> term().
 self_test(#{quorum := Quorum, stream := Stream}) ->
-    Restart = fun(IsImminent) -> restart(#{<<"imminent">> => IsImminent, <<"allNodes">> => false}) end,
+    Restart = fun(IsImminent) ->
+        restart(#{<<"imminent">> => IsImminent, <<"allNodes">> => false, <<"drains">> => true})
+    end,
     Work = warren_self_test:declare(<<"work">>, classic, [
         {<<"x-max-length">>, long, 5}, {<<"x-overflow">>, longstr, <<"reject-publish">>}
     ]),

@@ -390,12 +390,12 @@ func (o *options) deleteDeadLetters(
 	}
 	printErr := o.printMessageCount(cmd, result, "Deleted", result.Removed)
 	// Leaving other messages alone is only an error if the selection contains nothing else.
-	kept := keptError(q.Name.Name, result)
-	if kept != nil && result.Removed > 0 {
-		cmd.PrintErrln(kept)
-		kept = nil
+	keptErr := keptError(q.Name.Name, result)
+	if keptErr != nil && result.Removed > 0 {
+		cmd.PrintErrln(keptErr)
+		keptErr = nil
 	}
-	return errors.Join(printErr, err, kept)
+	return errors.Join(printErr, err, keptErr)
 }
 
 func (o *options) loadDeadLetters(cmd *cobra.Command, loader deadletters.Loader) error {

@@ -110,7 +110,7 @@ func (s *backupFixture) checkDeadLetters() {
 	s.withChannel(0, func(channel *amqp.Channel) {
 		_, err := channel.Consume("dead-letters", "", false, false, false, false, nil)
 		require.NoError(s.t, err)
-		s.eventuallyPrints("No matching messages", command("list")...)
+		assert.NoError(s.t, s.eventuallyPrints("No matching messages", command("list")...))
 		time.Sleep(10 * time.Second) // Let the statistics show the consumer.
 		s.mustFail("no dead-letter queue", command("delete --all --save none.jsonl --yes")...)
 		s.mustFail("no dead-letter queue", command("resend --all")...)
@@ -128,7 +128,7 @@ func (s *backupFixture) checkDeadLetters() {
 	s.settle("orders", 10, discard)
 	s.awaitCount("dead-letters", 10)
 	s.send("dead-letters", 2, amqp.Publishing{})
-	s.eventuallyPrints("rejected   10 ", command("list")...)
+	assert.NoError(s.t, s.eventuallyPrints("rejected   10 ", command("list")...))
 	s.t.Log(s.run(command("delete --all --save deleted.jsonl --yes")...))
 	s.awaitCount("dead-letters", 2)
 	s.awaitCount("w", 35)

@@ -181,7 +181,9 @@ func (s *shop) subscribe(ctx context.Context) {
 				return err
 			}
 		}
-		<-channel.NotifyClose(make(chan *amqp.Error, 1))
+		if reason := <-channel.NotifyClose(make(chan *amqp.Error, 1)); reason != nil {
+			return reason
+		}
 		return nil
 	})
 }

@@ -233,6 +233,7 @@ func TestARestoreNoticesAMissingDeadLetterTarget(t *testing.T) {
 			deadLetterExchange: new(""), deadLetterTargets: []string{work.Name},
 		}
 		source.Messages = 1
+		source.receipt = messages.NewReceipt(t.Name(), rabbitmq.QueueName(retry))
 		report := Report{Counts: []Count{{Queue: source.Queue}}}
 		err := restoreSources(t.Context(), c, live, []sourceQueue{source}, &report, declareDoomedTarget(t))
 		require.NoError(t, err)

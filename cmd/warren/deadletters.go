@@ -150,7 +150,7 @@ that they were deleted from, or to the queue given by --queue. They keep their b
 properties and headers. No message is added unless all of them are valid and fit into the queue.
 
 If you run the command again with the same file, it skips the messages that it has already added, unless
-they have been purged or deleted since.`,
+they have been purged, deleted or resent since.`,
 		Example: `  # Undo a deletion
   warren dead-letters load deleted.jsonl
 
@@ -382,6 +382,9 @@ func (o *options) deleteDeadLetters(
 	result, err := q.Delete(cmd.Context(), selection, saveFile, func(groups []deadletters.Group) error {
 		if err := printDeadLetterGroups(cmd.ErrOrStderr(), groups); err != nil {
 			return err
+		}
+		if saveFile != "" {
+			return confirm(cmd, yes, fmt.Sprintf("These messages will be saved in %q, and then deleted.", saveFile))
 		}
 		return confirm(cmd, yes, "These messages will be deleted permanently.")
 	})

@@ -148,7 +148,11 @@ func (s *shop) celery(t *testing.T) *application {
 			Cmd: []string{"python3", "-m", "celery", "--app", "tasks", "worker"},
 			// The label makes the test remove the container together with the stack, even if it is interrupted.
 			Labels: map[string]string{topology.LabelStack: s.outputs.Stack},
-		}, &container.HostConfig{NetworkMode: "host"}, engine.File{Path: "/tmp/tasks.py", Content: string(program)})
+		}, &container.HostConfig{
+			NetworkMode: "host",
+			// Celery exits if the node of its queue is down when it connects.
+			RestartPolicy: container.RestartPolicy{Name: container.RestartPolicyOnFailure},
+		}, engine.File{Path: "/tmp/tasks.py", Content: string(program)})
 		if !assert.NoError(t, err) {
 			return
 		}

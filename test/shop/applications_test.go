@@ -32,8 +32,9 @@ type application struct {
 	message func(number string) amqp.Publishing
 	// consume handles messages until ctx is done, and reports the number of each.
 	consume func(ctx context.Context, handled func(number string))
-	// mayLoseTail is true if the queue ends with its node, together with what arrives at the last moment.
-	mayLoseTail bool
+	// losesWhileBusy is true if the application is affected by one of the known issues: its queue is not
+	// durable, or is a quorum queue that dead-letters at most once. Its messages are still counted.
+	losesWhileBusy bool
 }
 
 // jobTime is how long a consumer needs for a message. It keeps a busy queue from being empty for long.
@@ -52,7 +53,7 @@ func declareQueue(name string, durable bool, arguments amqp.Table) func(*amqp.Ch
 // plain returns an application that uses amqp091-go without a prefetch limit. Its queue is created on the
 // given node.
 func (s *shop) plain(queue string, durable bool, node int) *application {
-	a := &application{queue: queue, message: withDefaults, mayLoseTail: !durable}
+	a := &application{queue: queue, message: withDefaults, losesWhileBusy: !durable}
 	a.declare = declareQueue(queue, durable, amqp.Table{"x-queue-leader-locator": "client-local"})
 	a.consume = s.plainConsumer(a, func(amqp.Delivery) bool { return true })
 	s.onNode(node, a.declare)
@@ -108,6 +109,7 @@ func (s *shop) retryLoop(queue, queueType string, delayNode int) *application {
 	a.consume = s.plainConsumer(a, func(delivery amqp.Delivery) bool {
 		return delivery.Headers["x-death"] != nil || delivery.Body[len(delivery.Body)-1] != '0'
 	})
+	a.losesWhileBusy = queueType == topology.QuorumQueue
 	s.onNode(delayNode, declareQueue(queue+".retry", true, delay))
 	s.onNode(2, a.declare)
 	return a

@@ -151,7 +151,7 @@ func (s *shop) counts(t *testing.T) map[string]int {
 }
 
 // requireAllHandled waits until the consumers have handled every confirmed message.
-func (s *shop) requireAllHandled(t *testing.T, includingTails bool) {
+func (s *shop) requireAllHandled(t *testing.T, wasBusy bool) {
 	t.Helper()
 	allHandled := func(context.Context) error {
 		s.mutex.Lock()
@@ -159,7 +159,7 @@ func (s *shop) requireAllHandled(t *testing.T, includingTails bool) {
 		for _, a := range s.applications {
 			missing := slices.DeleteFunc(slices.Sorted(maps.Keys(s.confirmed[a.queue])),
 				func(number string) bool { return s.handled[a.queue][number] })
-			if len(missing) > 0 && (includingTails || !a.mayLoseTail) {
+			if len(missing) > 0 && (!wasBusy || !a.losesWhileBusy) {
 				return fmt.Errorf("%d of the %d confirmed messages of %s are missing", len(missing),
 					len(s.confirmed[a.queue]), a.queue)
 			}

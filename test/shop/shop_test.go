@@ -107,7 +107,7 @@ func (s *shop) withBacklogs(commands func(*testing.T)) {
 	}
 	require.True(s.t, s.t.Run("with backlogs", commands))
 	s.startConsumers()
-	s.requireAllHandled(s.t, true)
+	s.requireAllHandled(s.t, false)
 }
 
 // whileBusy runs commands while the consumers keep up with the publishers.
@@ -116,7 +116,7 @@ func (s *shop) whileBusy(commands func(*testing.T)) {
 	s.t.Run("while busy", commands)
 	stopPublishers()
 	livetest.WaitHealthy(s.t, s.cluster)
-	s.requireAllHandled(s.t, false)
+	s.requireAllHandled(s.t, true)
 }
 
 // routineCommands runs the commands of a working day.

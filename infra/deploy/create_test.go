@@ -161,7 +161,8 @@ func TestSchemasAcceptTheProjectFiles(t *testing.T) {
 		require.NoError(t, err)
 		assert.NoError(t, validate(schema, text), file)
 		// Each file contains one of these two keys. The schema must reject it when it is misspelled.
-		misspelt := strings.NewReplacer("warren:nodes", "warren:node", "pattern", "patern").Replace(string(text))
+		misspelt := strings.NewReplacer("warren:nodes", "warren:node", "configure", "confgure").
+			Replace(string(text))
 		assert.Error(t, validate(schema, []byte(misspelt)), file)
 		// Only the generated files, which are in dir, refer to their schema.
 		assert.Equal(t, strings.HasPrefix(file, dir), bytes.Contains(text, []byte("$schema=.warren/"+schema)))

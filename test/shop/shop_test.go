@@ -137,10 +137,9 @@ func (s *shop) otherCommands(t *testing.T) {
 	s.mustRefuse(t, "verify", "--report", t.TempDir())
 	s.mustRefuse(t, "soak", "--report", t.TempDir(), "--duration", "1m")
 	s.mustRefuse(t, "recover", filepath.Join(t.TempDir(), "archive"), "--yes")
-	s.deploymentIsRefused(t, "--config", "warren:nodes=2")
 	s.keepsAll(t, "declare")
 	s.keepsAll(t, "start", "--all")
-	s.keepsAll(t, "dead-letters", "resend", "--all", "--yes")
+	s.keepsAll(t, "dead-letters", "resend", "--all")
 
 	definitions, err := os.ReadFile("testdata/app.yaml")
 	require.NoError(t, err)

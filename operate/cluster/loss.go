@@ -41,8 +41,8 @@ func (c *Cluster) AwaitNoLoss(ctx context.Context, options observe.Restart) erro
 	})
 }
 
-// HasMessagesAtRisk reports whether restarting some node would discard messages at this moment. Nodes that do
-// not answer are ignored. The answer is quick for a cluster without shared classic queues.
+// HasMessagesAtRisk reports whether restarting some node may discard messages at this moment. That includes
+// a serving node that cannot be asked. The answer is quick for a cluster without shared classic queues.
 func (c *Cluster) HasMessagesAtRisk(ctx context.Context) bool {
 	i := slices.IndexFunc(c.Nodes(), func(node topology.NodeOutput) bool { return c.Serves(ctx, node) })
 	if i < 0 {
@@ -50,9 +50,9 @@ func (c *Cluster) HasMessagesAtRisk(ctx context.Context) bool {
 	}
 	queues, err := c.RabbitMQ().Queues(ctx, c.Nodes()[i].NodeName)
 	if err != nil {
-		return false
+		return true
 	}
-	atRisk, _ := parallel.Map(c.Nodes(), func(node topology.NodeOutput) (bool, error) {
+	atRisk, err := parallel.Map(c.Nodes(), func(node topology.NodeOutput) (bool, error) {
 		isShared := func(q rabbitmq.Queue) bool {
 			return q.Type == topology.ClassicQueue && q.Node == node.NodeName && !q.Exclusive && !q.AutoDelete
 		}
@@ -62,5 +62,5 @@ func (c *Cluster) HasMessagesAtRisk(ctx context.Context) bool {
 		losses, err := c.RestartOf(node, observe.Restart{}).Losses(ctx)
 		return len(losses) > 0, err
 	})
-	return slices.Contains(atRisk, true)
+	return err != nil || slices.Contains(atRisk, true)
 }

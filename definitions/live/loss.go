@@ -77,6 +77,6 @@ func checkRoutes(routes *definitions.Transition) error {
 	for i, line := range lines {
 		lines[i] = terminal.Escape(line) // Applications choose the names of their queues.
 	}
-	return fmt.Errorf("%s\nRabbitMQ would drop those messages. To accept the loss, pass --%s, or set "+
-		"WARREN_ACCEPT_LOSS=1 for Pulumi", strings.Join(lines, "\n"), observe.AcceptLossFlag)
+	return fmt.Errorf("%s\nRabbitMQ would drop those messages. %s", strings.Join(lines, "\n"),
+		observe.OverrideAdvice)
 }

@@ -29,7 +29,8 @@ const (
 	// lossReportInterval is the shortest time between two reports of the messages that a restart waits for.
 	lossReportInterval = 15 * time.Second
 
-	overrideAdvice = "To accept the loss, pass --" + AcceptLossFlag + ", or set WARREN_ACCEPT_LOSS=1 for Pulumi"
+	// OverrideAdvice ends every refusal that the operator can overrule.
+	OverrideAdvice = "To accept the loss, pass --" + AcceptLossFlag + ", or set WARREN_ACCEPT_LOSS=1 for Pulumi"
 )
 
 // LossError refuses an action because it would discard messages.
@@ -38,7 +39,7 @@ type LossError plan.Losses
 func (e LossError) Error() string {
 	losses := plan.Losses(e)
 	return fmt.Sprintf("that would discard %s. %s", losses,
-		strings.Join(append(losses.Remedies(), overrideAdvice), " "))
+		strings.Join(append(losses.Remedies(), OverrideAdvice), " "))
 }
 
 // answer is the result of each function of warren_loss.erl.
@@ -165,7 +166,7 @@ func (r Restart) Await(ctx context.Context) error { return awaitNoLoss(ctx, r.Wa
 // unchecked decides about a restart whose node has not answered. A node that has failed needs its restart.
 func (r Restart) unchecked(ctx context.Context, err error) error {
 	if !r.AlreadyStopped && !r.Unresponsive && !r.AcceptLoss {
-		return fmt.Errorf("cannot check whether the restart would discard messages: %w. %s", err, overrideAdvice)
+		return fmt.Errorf("cannot check whether the restart would discard messages: %w. %s", err, OverrideAdvice)
 	}
 	r.Warn.Printf("The classic queues on %s could not be checked. They lose any transient messages, and any "+
 		"messages over a length limit. The check failed with: %v", r.Node.Host(), err)

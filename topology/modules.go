@@ -27,6 +27,12 @@ const (
 	// ModuleDefaultLimit removes the default delivery limit of quorum queues that have no dead-letter exchange.
 	// It takes no argument.
 	ModuleDefaultLimit = "default_limit"
+	// ModuleLetterTracker sends a dead-lettered message again if a change of its target's leader has dropped
+	// it. It takes no argument.
+	ModuleLetterTracker = "letter_tracker"
+	// ModuleTempQueues places temporary queues on their client's node. Its argument says whether it also
+	// deletes the temporary queues of a lost node.
+	ModuleTempQueues = "temp_queues"
 )
 
 // DefaultLimitPolicy is the name prefix of the operator policies that [ModuleDefaultLimit] maintains. The

@@ -36,6 +36,10 @@ const (
 	FeatureChannelReserve Feature = "channel reserve"
 	// FeatureDefaultLimit keeps quorum queues without a dead-letter exchange from dropping messages that fail.
 	FeatureDefaultLimit Feature = "default delivery limit"
+	// FeatureLetterTracker keeps a change of leader from dropping messages that are being dead-lettered.
+	FeatureLetterTracker Feature = "tracked dead letters"
+	// FeatureTempQueues places temporary queues on their client's node, and ends them when that node is lost.
+	FeatureTempQueues Feature = "temporary queues"
 	// FeatureFaults covers the faults that `warren verify` injects from inside a node.
 	FeatureFaults Feature = "fault injection"
 )
@@ -55,6 +59,9 @@ var consequences = map[Feature]string{
 	FeatureChannelReserve: "a client that leaks channels can keep other clients from opening channels",
 	FeatureDefaultLimit: "a quorum queue can drop a message that fails more than 20 times, and any operator " +
 		"policies named " + DefaultLimitPolicy + " are no longer kept in line with yours",
+	FeatureLetterTracker: "a message that is dead-lettered to a quorum queue at most once can be lost when " +
+		"that queue changes its leader",
+	FeatureTempQueues:  "the temporary queues of a lost node make publishes to their exchanges fail",
 	FeaturePluginCheck: "a plugin must be disabled by hand before a deployment can remove it",
 	FeatureFaults:      "some faults of `warren verify` cannot be injected",
 }

@@ -111,6 +111,9 @@ func (s Series) CoordinatesFormation() bool { return s.atLeast(3, 13) }
 // queues.
 func (s Series) HasQueueMasterLocator() bool { return !s.atLeast(4, 0) }
 
+// KeepsLostQueues reports whether RabbitMQ keeps the exclusive and auto-delete queues of a node that is down.
+func (s Series) KeepsLostQueues() bool { return s.atLeast(4, 2) }
+
 // RefusesConnections reports whether a node at its connection limit refuses further connections. In 3.10
 // such connections hang instead. The connections of health checks hang too, so the node is marked as dead.
 func (s Series) RefusesConnections() bool { return s.atLeast(3, 11) }

@@ -156,7 +156,7 @@ func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 
 // electionLogLine matches the line that a node logs when its followers start elections, and captures the
 // number of Raft groups.
-var electionLogLine = regexp.MustCompile(`Node rabbit@\S+ is gone: calling an election in (\d+) of the Raft groups that it led`)
+var electionLogLine = regexp.MustCompile(`Node rabbit@\S+ does not respond: calling an election in (\d+) of the Raft groups that it led`)
 
 // killLeader declares queues that are led by victim, kills victim, waits for new leaders, and starts it
 // again. It returns the number of immediate elections that each node started, keyed by node name.

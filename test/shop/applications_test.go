@@ -32,8 +32,8 @@ type application struct {
 	message func(number string) amqp.Publishing
 	// consume handles messages until ctx is done, and reports the number of each.
 	consume func(ctx context.Context, handled func(number string))
-	// losesWhileBusy is true if the application is affected by one of the known issues: its queue is not
-	// durable, or is a quorum queue that dead-letters at most once. Its messages are still counted.
+	// losesWhileBusy is true if the application's queue is not durable, and therefore ends with its node. Its
+	// messages are still counted.
 	losesWhileBusy bool
 }
 
@@ -109,7 +109,6 @@ func (s *shop) retryLoop(queue, queueType string, delayNode int) *application {
 	a.consume = s.plainConsumer(a, func(delivery amqp.Delivery) bool {
 		return delivery.Headers["x-death"] != nil || delivery.Body[len(delivery.Body)-1] != '0'
 	})
-	a.losesWhileBusy = queueType == topology.QuorumQueue
 	s.onNode(delayNode, declareQueue(queue+".retry", true, delay))
 	s.onNode(2, a.declare)
 	return a

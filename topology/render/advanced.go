@@ -103,6 +103,12 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	if c.Series.LimitsDeliveries() && selfTest.Check(topology.FeatureDefaultLimit) == nil {
 		modules[topology.ModuleDefaultLimit] = nil
 	}
+	if selfTest.Check(topology.FeatureLetterTracker) == nil {
+		modules[topology.ModuleLetterTracker] = nil
+	}
+	if !c.Series.HasQueueMasterLocator() && selfTest.Check(topology.FeatureTempQueues) == nil {
+		modules[topology.ModuleTempQueues] = c.Series.KeepsLostQueues() && detectionOf(c).DeletesLostQueues
+	}
 	// This module caches the addresses of the other nodes. A multi-host stack does not need it, because its
 	// containers have those addresses in their hosts files.
 	if !c.HasHosts() && selfTest.Check(topology.FeaturePeerAddresses) == nil {

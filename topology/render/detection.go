@@ -38,9 +38,11 @@ type detection struct {
 	// consumer is not replaced. Zero keeps RabbitMQ 4.3's default of 60 s. Older series do not wait.
 	ConsumerDisconnectedTimeout time.Duration
 	// PromptElection makes the followers of a queue start elections one after another, beginning as soon as
-	// their leader's node is down. Otherwise each follower waits a random 0.1 to 0.6 s, and another 5 s if no
-	// candidate wins.
+	// their leader's node is down, or has been silent for a second. Otherwise each follower waits until the
+	// node is down, then for a random 0.1 to 0.6 s, and for another 5 s if no candidate wins.
 	PromptElection bool
+	// DeletesLostQueues makes a majority delete the temporary queues of a node that it has lost.
+	DeletesLostQueues bool
 	// QuietRaft suppresses Ra's info-level log lines, so that only the winner of an election logs a line. A
 	// Raft member blocks until its line has been written, and the suppressed lines accounted for a third of
 	// the failover time.
@@ -78,11 +80,11 @@ var detections = map[topology.FailureDetection]detection{
 		// consumers on that node will not return. A consumer that is connected to the node directly may see its
 		// messages delivered to another consumer as well.
 		ConsumerDisconnectedTimeout: 5 * time.Second,
-		// It is safe to start elections immediately, because a node counts as down only when its sockets have
-		// closed or UserTimeout or NetTickTime has expired, which a brief hiccup does not cause. The other modes
-		// keep the random wait, because on a slower network it gives the node time to return.
-		PromptElection: true,
-		QuietRaft:      true,
+		// A needless election only moves a leader, whereas the timeouts above cost clients their connections. The
+		// other modes wait, because a second of silence is ordinary on a slower network.
+		PromptElection:    true,
+		DeletesLostQueues: true,
+		QuietRaft:         true,
 		// A dead server refuses the next check and two more within half a second, so it is marked down within
 		// about a second. Each check opens a connection to the node and queries its agent, which responds from
 		// memory.
@@ -114,6 +116,7 @@ var detections = map[topology.FailureDetection]detection{
 		TakeoverDelay:  10 * time.Second,
 
 		ConsumerDisconnectedTimeout: 20 * time.Second,
+		DeletesLostQueues:           true,
 	},
 	topology.DetectStock: {
 		// These are HAProxy's defaults, and the connect timeout from the original tutorial (docs/tutorial.md).

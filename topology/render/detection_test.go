@@ -73,12 +73,15 @@ func TestNodesDoNotStartModulesThatFailedTheSelfTest(t *testing.T) {
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_repair": "/dev/shm/warren-inspection.json",
 		"replica_guard": "/var/lib/rabbitmq/warren-replicas",
 		"node_pulse": 15700, "prompt_election": null, "channel_reserve": 13341, "default_limit": null,
-		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"], "quick_shutdown": null}`,
+		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"], "quick_shutdown": null,
+		"letter_tracker": null, "temp_queues": true}`,
 		render.ErlangModules(cluster, selfTest))
 	selfTest.Fail(topology.FeaturePromptElection, "a function is missing")
 	selfTest.Fail(topology.FeatureQuickShutdown, "a function is missing")
 	selfTest.Fail(topology.FeatureChannelReserve, "a function is missing")
 	selfTest.Fail(topology.FeatureDefaultLimit, "a function is missing")
+	selfTest.Fail(topology.FeatureLetterTracker, "a function is missing")
+	selfTest.Fail(topology.FeatureTempQueues, "a function is missing")
 	selfTest.Fail(topology.FeaturePeerAddresses, "a function is missing")
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_repair": "/dev/shm/warren-inspection.json",
 		"replica_guard": "/var/lib/rabbitmq/warren-replicas",

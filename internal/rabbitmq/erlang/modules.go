@@ -54,6 +54,10 @@ var (
 	reserveSource string
 	//go:embed default_limit.erl
 	defaultLimitSource string
+	//go:embed letter_tracker.erl
+	letterTrackerSource string
+	//go:embed temp_queues.erl
+	tempQueuesSource string
 	//go:embed warren_process.erl
 	processSource string
 	//go:embed warren_budget.erl
@@ -157,6 +161,8 @@ func residentModules() map[string]module {
 		topology.ModuleQuickShutdown:  {topology.ModuleQuickShutdown, shutdownSource},
 		topology.ModuleChannelReserve: {topology.ModuleChannelReserve, reserveSource},
 		topology.ModuleDefaultLimit:   {topology.ModuleDefaultLimit, defaultLimitSource},
+		topology.ModuleLetterTracker:  {topology.ModuleLetterTracker, letterTrackerSource},
+		topology.ModuleTempQueues:     {topology.ModuleTempQueues, tempQueuesSource},
 	}
 }
 
@@ -182,7 +188,8 @@ func ModulesScripts(modulesJSON string) (NodeScripts, error) {
 			return NodeScripts{}, fmt.Errorf("cannot start the unknown Erlang module %q", name)
 		}
 		calls = append(calls, Call{
-			module: m, function: "start", argument: arguments[name], dependencies: []module{processModule()},
+			module: m, function: "start", argument: arguments[name],
+			dependencies: []module{processModule(), redirectModule()},
 		})
 	}
 	startup, err := script(scriptOptions{when: atStartup, cache: topology.ModuleCachePath}, calls...)

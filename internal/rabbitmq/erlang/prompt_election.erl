@@ -1,5 +1,8 @@
 %% prompt_election makes each Raft group (a queue or the metadata store) elect a new leader as soon as the
-%% node of its leader goes down.
+%% node of its leader goes down, or has been silent for a second.
+%%
+%% A silent node stays connected, and keeps its clients. If it was only pausing, it has lost nothing but its
+%% leaders. Leaders can therefore move much sooner than it is safe to disconnect a node.
 %%
 %% Raft relies on timers. A follower waits for a random 0.1 to 0.6 s before it starts an election, and for
 %% up to 6 s more if that election has no winner. An election fails if the candidate is missing the latest
@@ -36,6 +39,11 @@
 -define(LOOKS, 30).
 %% The timeout for a member's response, in milliseconds.
 -define(PATIENCE, 5000).
+%% How often to check whether anything has arrived from each node, in milliseconds, and the number of checks
+%% after which a node counts as silent. Counting checks instead of time keeps this node from blaming the others
+%% for a pause of its own.
+-define(LISTEN_INTERVAL, 100).
+-define(SILENT_CHECKS, 10).
 %% The groups that the whole cluster depends on: the metadata store and the stream coordinator.
 -define(SYSTEM_GROUPS, [rabbitmq_metadata, rabbit_stream_coordinator]).
 
@@ -47,22 +55,65 @@ start(_) -> warren_process:start(?MODULE, fun() -> watch_nodes([]) end, fun() ->
 watch_nodes(Back) ->
     ok = net_kernel:monitor_nodes(true),
     _ = [self() ! {nodeup, Node} || Node <- Back],
-    loop([], 0).
+    Self = self(),
+    _ = spawn_opt(fun() -> listen(Self, #{}) end, [link, {priority, high}]),
+    loop([], #{}).
 
-loop([{Rank, Group, Gone} | Waiting], Running) when Running < ?AT_ONCE ->
-    spawn_monitor(fun() -> attend(Group, Gone, Rank, [], Rank * ?TURN, ?LOOKS) end),
-    loop(Waiting, Running + 1);
+%% Running maps the monitor of each process that attends to a group to that group and the node that it has lost.
+loop([{Rank, Group, Gone} | Waiting], Running) when map_size(Running) < ?AT_ONCE ->
+    {_, Monitor} = spawn_monitor(fun() -> attend(Group, Gone, Rank, [], Rank * ?TURN, ?LOOKS) end),
+    loop(Waiting, Running#{Monitor => {Group, Gone}});
 loop(Waiting, Running) ->
     receive
+        {silent, Node} ->
+            loop(schedule(orphans(Node), Node, Waiting, Running), Running);
         {nodedown, Node} ->
-            loop(system_groups_first(Waiting ++ orphans(Node)), Running);
+            Orphans = orphans(Node),
+            _ = [defer({Group, node()}, Node) || {_, Group, _} <- Orphans],
+            loop(schedule(Orphans, Node, Waiting, Running), Running);
         {nodeup, Node} ->
             spawn(fun() -> resume_following(Node) end),
             loop(Waiting, Running);
-        {'DOWN', _, process, _, _} ->
-            loop(Waiting, Running - 1);
+        {'DOWN', Monitor, process, _, _} ->
+            loop(Waiting, maps:remove(Monitor, Running));
         _ ->
             loop(Waiting, Running)
+    end.
+
+%% schedule adds the groups that have lost their leader on the node Gone to those that are waiting. A node that
+%% goes down was usually silent first, so some of them are already known.
+-spec schedule([tuple()], node(), [tuple()], #{reference() => {atom(), node()}}) -> [tuple()].
+schedule(Orphans, Gone, Waiting, Running) ->
+    Attended = maps:values(Running),
+    New = [Orphan || {_, Group, _} = Orphan <- Orphans, not lists:member({Group, Gone}, Attended)],
+    _ = [logger:notice("Node ~ts does not respond: calling an election in ~b of the Raft groups that it led",
+                       [Gone, First], #{domain => [rabbitmq]})
+         || First <- [length([Group || {0, Group, _} <- New])], First > 0],
+    system_groups_first([Other || {_, _, Node} = Other <- Waiting, Node =/= Gone] ++ New).
+
+%% listen reports each node that falls silent. Before has each node's count of packets, and the number of checks
+%% for which it has stood still. Any packet is a sign of life, so a node that is merely busy is not silent.
+-spec listen(pid(), #{node() => {term(), non_neg_integer()}}) -> no_return().
+listen(Owner, Before) ->
+    timer:sleep(?LISTEN_INTERVAL),
+    Now = maps:from_list([{Node, hear(Node, maps:get(Node, Before, none))} || Node <- nodes()]),
+    _ = [persistent_term:put({?MODULE, silent, Node}, Checks >= ?SILENT_CHECKS)
+         || {Node, {_, Checks}} <- maps:to_list(Now)],
+    _ = [Owner ! {silent, Node} || {Node, {_, ?SILENT_CHECKS}} <- maps:to_list(Now)],
+    listen(Owner, Now).
+
+%% A quiet node is asked to spawn a process, to which its runtime replies even if its processes are waiting for
+%% the CPU. The request has its own process, because a congested connection suspends the sender.
+-spec hear(node(), {term(), non_neg_integer()} | none) -> {term(), non_neg_integer()}.
+hear(Node, Before) ->
+    case {net_kernel:node_info(Node, in), Before} of
+        {{ok, Packets}, {Packets, Checks}} ->
+            _ = [spawn(fun() -> spawn_request(Node, erlang, node, []) end) || Checks =:= 1],
+            {Packets, Checks + 1};
+        {{ok, Packets}, _} ->
+            {Packets, 0};
+        _ ->
+            {none, 0}
     end.
 
 %% system_groups_first moves the system groups ahead of the queues, whose order it keeps. The new leader of a
@@ -75,23 +126,14 @@ system_groups_first(Waiting) ->
 %% orphans returns the groups whose leader was on the node Gone, sorted so that the groups in which this
 %% node has the first turn come first.
 orphans(Gone) ->
-    Orphans = lists:sort([
+    lists:sort([
         {rank(Group, Members), Group, Gone}
      || {Group, Leader, Members} <- groups(),
         is_list(Members),
         is_lost(Leader, Gone),
         lists:keymember(Gone, 2, Members),
         lists:keymember(node(), 2, Members)
-    ]),
-    _ = [defer({Group, node()}, Gone) || {_, Group, _} <- Orphans],
-    case [Group || {0, Group, _} <- Orphans] of
-        [] ->
-            ok;
-        First ->
-            logger:notice("Node ~ts is gone: calling an election in ~b of the Raft groups that it led",
-                [Gone, length(First)], #{domain => [rabbitmq]})
-    end,
-    Orphans.
+    ]).
 
 %% defer switches a follower from Raft's short election timer to the long one, as if its leader were only
 %% suspected by the failure detector. With short timers, all elections would start at once, and a busy node
@@ -178,7 +220,8 @@ is_lost({_, Node}, Gone) -> Node =:= Gone;
 is_lost(_, _) -> true.
 
 present(Members) ->
-    [Member || {_, Node} = Member <- Members, lists:member(Node, [node() | nodes()])].
+    [Member || {_, Node} = Member <- Members, lists:member(Node, [node() | nodes()]),
+               not persistent_term:get({?MODULE, silent, Node}, false)].
 
 %% groups returns the name, leader and members of every Raft group. The list is empty while Ra is not
 %% running.
@@ -198,6 +241,7 @@ self_test(#{quorum := #{<<"vhost">> := VHost, <<"name">> := Name}}) ->
     {Group, Leader, [Leader]} = lists:keyfind(Group, 1, groups()),
     [Leader] = lost_members(Group, node()),
     {pong, leader} = ping(Leader),
+    {none, 0} = hear('rabbit@absent', none),
     [{1, rabbitmq_metadata, _}, {0, Group, _}] =
         system_groups_first([{0, Group, node()}, {1, rabbitmq_metadata, node()}]),
     Follower = {warren_follower, node()},

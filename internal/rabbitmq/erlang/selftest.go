@@ -43,6 +43,8 @@ func testedModules() []testedModule {
 		{resident[topology.ModuleQuickShutdown], []topology.Feature{topology.FeatureQuickShutdown}},
 		{resident[topology.ModuleChannelReserve], []topology.Feature{topology.FeatureChannelReserve}},
 		{resident[topology.ModuleDefaultLimit], []topology.Feature{topology.FeatureDefaultLimit}},
+		{resident[topology.ModuleLetterTracker], []topology.Feature{topology.FeatureLetterTracker}},
+		{resident[topology.ModuleTempQueues], []topology.Feature{topology.FeatureTempQueues}},
 		{Fault("", nil).module, []topology.Feature{topology.FeatureFaults}},
 		{BootSandbox().module, []topology.Feature{topology.FeatureBackup}},
 		{Replicas("", nil).module, []topology.Feature{topology.FeatureBackup}},

@@ -5,7 +5,7 @@
 %% module lists it in the attribute actions. An action changes the node, so it must not be ended halfway.
 -module(warren_budget).
 
--export([call/3, run/1, heap_limit/0, queues/0, local_quorum_queues/0, self_test/1]).
+-export([call/3, run/1, memory_budget/0, heap_limit/0, queues/0, local_quorum_queues/0, self_test/1]).
 
 %% An inspection may use a twentieth of the node's memory, and two inspections may run at once.
 -define(MEMORY_SHARE, 20).

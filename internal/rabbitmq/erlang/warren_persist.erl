@@ -181,5 +181,5 @@ self_test(_) ->
 
     amqqueue:get_pid(Queue) ! change_state(fun ?MODULE:remove/1),
     ok = warren_self_test:publish(Id, []),
-    true = lists:any(fun(_) -> timer:sleep(50), Counts() =:= [1, 0] end, lists:seq(1, 200)),
+    warren_self_test:await(fun() -> Counts() =:= [1, 0] end),
     {ok, 1} = rabbit_amqqueue:delete(Queue, false, false, <<"warren">>).

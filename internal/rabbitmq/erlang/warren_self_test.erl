@@ -7,7 +7,7 @@
 %% that the module relies on.
 -module(warren_self_test).
 
--export([run/1, declare/3, publish/2]).
+-export([run/1, declare/3, send/2, publish/2, await/1]).
 -actions([run/1]).
 
 %% The timeouts for the boot and for the test of one module, in milliseconds.
@@ -42,22 +42,35 @@ declare(Name, Type, Arguments) ->
     {new, _} = rabbit_amqqueue:declare(Resource, true, false, Typed, none, <<"warren">>),
     #{<<"vhost">> => <<"/">>, <<"name">> => Name}.
 
-%% publish sends a transient message with the given properties to a classic queue, and waits until the queue has it.
--spec publish(#{binary() => binary()}, [{atom(), term()}]) -> ok.
-publish(#{<<"name">> := Name}, Properties) ->
+%% send sends a transient message with the given properties to a queue, without a confirmation.
+-spec send(#{binary() => binary()}, [{atom(), term()}]) -> ok.
+send(#{<<"name">> := Name}, Properties) ->
     Exchange = rabbit_misc:r(<<"/">>, exchange, <<>>),
     Content = rabbit_basic:build_content(rabbit_basic:properties(Properties), <<"body">>),
-    ok = case erlang:function_exported(rabbit_queue_type, publish_at_most_once, 2) of
+    case erlang:function_exported(rabbit_queue_type, publish_at_most_once, 2) of
         true ->
             {ok, Message} = mc_amqpl:message(Exchange, Name, Content),
             rabbit_queue_type:publish_at_most_once(Exchange, Message);
         false ->
             {ok, Message} = rabbit_basic:message(Exchange, Name, Content),
             rabbit_basic:publish(rabbit_basic:delivery(false, false, Message, undefined))
-    end,
+    end.
+
+%% publish sends a message to a classic queue, and waits until the queue has it.
+-spec publish(#{binary() => binary()}, [{atom(), term()}]) -> ok.
+publish(#{<<"name">> := Name} = Id, Properties) ->
+    ok = send(Id, Properties),
     %% Unlike most calls, this one does not overtake the message.
     {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, Name)),
     gen_server2:with_state(amqqueue:get_pid(Queue), fun(_) -> ok end).
+
+%% await waits until a condition holds. The timeout of the module's test limits the wait.
+-spec await(fun(() -> boolean())) -> ok.
+await(Condition) ->
+    case Condition() of
+        true -> ok;
+        false -> timer:sleep(20), await(Condition)
+    end.
 
 test(Module, Queues) ->
     case persistent_term:get({warren, Module}, none) of

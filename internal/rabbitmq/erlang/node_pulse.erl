@@ -5,6 +5,8 @@
 %% The module also exports node-level metrics for values that RabbitMQ only reports per queue: the number of
 %% Raft elections and the number of stopped replicas.
 %%
+%% Finally, it keeps the node at its configured tick time, from which the agent derives its timeout.
+%%
 %% Each node starts this module after booting, unless the module has failed the self-test. Without pulses,
 %% the agent reports the node to the load balancers as ready.
 -module(node_pulse).
@@ -59,8 +61,18 @@ ask(S) ->
 standing() ->
     %% Register the collector every time, because the registry is lost whenever RabbitMQ stops.
     try_to(fun() -> prometheus_registry:register_collector(?MODULE) end),
+    try_to(fun restore_tick_time/0),
     {standing, try_to(fun() -> rabbit_nodes:all() end),
      try_to(fun() -> rabbit_maintenance:is_being_drained_local_read(node()) end)}.
+
+%% A node adopts the tick time of any peer that it calls (rabbit_misc:rpc_call), so the old value would survive a rolling
+%% restart. The values may differ meanwhile, because the failure detector's heartbeats keep every connection busy.
+-spec restore_tick_time() -> term().
+restore_tick_time() ->
+    net_kernel:get_net_ticktime() =:= tick_time() orelse net_kernel:set_net_ticktime(tick_time(), 0).
+
+-spec tick_time() -> pos_integer().
+tick_time() -> application:get_env(kernel, net_ticktime, 60).
 
 %% learn stores the result of a query. A value that could not be determined keeps its previous value.
 learn({standing, Members, Draining}, S) ->
@@ -84,7 +96,7 @@ text(#{members := Members, draining := Draining}) ->
     Present = length([N || N <- Members, lists:member(N, Connected)]),
     Lost = lists:join(",", [io_lib:format("\"~ts\"", [S]) || S <- stopped_raft_systems()]),
     io_lib:format("{\"tickSeconds\":~b,\"members\":~b,\"present\":~b,\"draining\":~ts,\"lost\":[~ts]}",
-                  [application:get_env(kernel, net_ticktime, 60), length(Members), Present, Draining, Lost]).
+                  [tick_time(), length(Members), Present, Draining, Lost]).
 
 stopped_raft_systems() ->
     [System || runs(), System <- ?SYSTEMS, is_lost(System)].

@@ -34,7 +34,9 @@ func faultsNamed(t *testing.T, names ...string) []fault.Fault {
 func scenariosOn(t *testing.T, engine *enginetest.Fake, opts Options) ([]scenario.Scenario, error) {
 	t.Helper()
 	engine.Start(t)
-	env := scenario.StackEnv{Cluster: enginetest.Open(t, topology.Config{})}
+	// Nothing listens on these ports, whereas a running dev stack would respond on the default ports.
+	config := topology.Config{Ports: topology.PortsConfig{AMQP: 1, Management: 4}}
+	env := scenario.StackEnv{Cluster: enginetest.Open(t, config)}
 	return opts.withDefaults().prepareScenarios(t.Context(), env)
 }
 

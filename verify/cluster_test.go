@@ -122,3 +122,28 @@ func TestRunsWithoutTheLockCanOverlap(t *testing.T) {
 		return err
 	}))
 }
+
+// A subscriber whose binding is gone stays connected, and receives nothing.
+//
+//cluster:long
+//cluster:shared
+func TestDeafSubscriberIsAnError(t *testing.T) {
+	unbind := func(ctx context.Context, c *cluster.Cluster, target fault.Target) (*fault.Injection, error) {
+		connection, err := c.DialAMQP(ctx, c.Outputs().AMQPURL, nil)
+		require.NoError(t, err)
+		defer connection.Close()
+		channel, err := connection.Channel()
+		require.NoError(t, err)
+		queue := target.Queue + "-auto-delete-subscriber-1-over-rabbit1"
+		return &fault.Injection{Description: "removed a binding"},
+			channel.QueueUnbind(queue, "", target.Queue+"-events", nil)
+	}
+	run, err := Run(t.Context(), livetest.Open(t).Outputs(), Options{
+		Faults: []fault.Fault{{Name: "binding-removed", Inject: unbind}}, Duration: time.Second,
+		Progress: t.Output(),
+	})
+	require.ErrorIs(t, err, ErrFailed)
+	failures := run.Scenarios[0].Failures()
+	require.Len(t, failures, 1)
+	assert.Contains(t, failures[0], ": auto-delete subscriber 1 over rabbit1 (connected).")
+}

@@ -166,6 +166,13 @@ var detectionDelays = map[topology.FailureDetection]time.Duration{
 	topology.DetectStock:   70 * time.Second,
 }
 
+// runsApplications reports whether applications with temporary queues run beside the workload. With stock
+// failure detection, nothing removes the temporary queues of a lost node, so they cannot be served.
+func (o Options) runsApplications(outputs topology.Outputs) bool {
+	isDefault := o.Workload == "" || o.Workload == traffic.DefaultWorkload().Name
+	return isDefault && o.Overlap == nil && outputs.FailureDetection != topology.DetectStock
+}
+
 // newSuite returns the queues and the traffic that the options describe, and a suite that uses them.
 func (o Options) newSuite(c *cluster.Cluster) (env scenario.StackEnv, suite scenario.Suite, err error) {
 	workload, err := o.workload()
@@ -175,7 +182,10 @@ func (o Options) newSuite(c *cluster.Cluster) (env scenario.StackEnv, suite scen
 	if err := workload.CheckSupported(c.Outputs().RabbitMQSeries); err != nil {
 		return env, suite, err
 	}
-	config := traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: o.Rate, Size: o.Size}
+	config := traffic.Config{
+		Paths: traffic.Paths(c.Outputs()), Rate: o.Rate, Size: o.Size,
+		Applications: o.runsApplications(c.Outputs()),
+	}
 	env = scenario.StackEnv{Cluster: c, Traffic: config}.WithWorkload(workload)
 
 	runner := scenario.Runner{

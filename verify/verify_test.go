@@ -229,3 +229,12 @@ func TestSlowerFailureDetectionExtendsOnlyTheLimitsThatDependOnIt(t *testing.T) 
 		assert.Equal(t, 5*time.Second, faults[1].Expect.ScaledTo(suite.Runner.Speed).MaxOutage[""])
 	}
 }
+
+func TestApplicationsRunBesideTheDefaultWorkload(t *testing.T) {
+	fast := topology.Outputs{FailureDetection: topology.DetectFast}
+	assert.True(t, Options{}.runsApplications(fast))
+	assert.True(t, Options{Set: All, Workload: "quorum"}.runsApplications(fast))
+	assert.False(t, Options{Workload: "many-queues"}.runsApplications(fast))
+	assert.False(t, Options{Overlap: new(1)}.runsApplications(fast))
+	assert.False(t, Options{}.runsApplications(topology.Outputs{FailureDetection: topology.DetectStock}))
+}

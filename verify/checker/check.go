@@ -60,6 +60,7 @@ func Check(h history.History, expectations map[string]Expectation) Result {
 		}
 		result.Violations = append(result.Violations, checkFault(h, f, expectation, guarantee)...)
 	}
+	checkApplications(&result, h, expectations)
 	return result
 }
 

@@ -40,6 +40,10 @@ type Expectation struct {
 	// connect, such as history.LoadBalancer. The key "" stands for all paths together. A path that is not
 	// listed has no limit.
 	MaxOutage map[string]time.Duration `json:"maxOutage,omitempty"`
+	// ServesApplications is true if the limit for history.LoadBalancer also applies to each client with
+	// temporary queues on that path. That requires a majority to agree on which nodes are lost, and the load
+	// balancer to reach that majority. After any fault, every such client must be served again.
+	ServesApplications bool `json:"servesApplications,omitempty"`
 	// SlowOnset is true if the cluster is degraded for an unknown time before the fault takes effect.
 	// MaxOutage then applies only from the moment that the fault takes effect.
 	SlowOnset bool `json:"slowOnset,omitempty"`
@@ -73,6 +77,12 @@ const (
 // Sparing returns a copy of the expectation with Spares set.
 func (e Expectation) Sparing(spared Spared) Expectation {
 	e.Spares = spared
+	return e
+}
+
+// ServingApplications returns a copy of the expectation with ServesApplications set.
+func (e Expectation) ServingApplications() Expectation {
+	e.ServesApplications = true
 	return e
 }
 

@@ -68,8 +68,11 @@ const (
 	// NotLinearizable concerns the concurrent calls that declare, read and delete an exchange, a queue or a
 	// policy. It means that no sequential order of those calls explains their responses.
 	NotLinearizable Kind = "not-linearizable"
-	// OutageTooLong means that confirms or deliveries paused for longer than the limit.
+	// OutageTooLong means that confirms, deliveries or an application paused for longer than the limit.
 	OutageTooLong Kind = "outage-too-long"
+	// NotServedAgain means that an application with temporary queues stayed unserved after a fault was healed,
+	// such as a subscriber that is still connected but receives nothing.
+	NotServedAgain Kind = "not-served-again"
 	// ThroughputNotRecovered means that the cluster did not return to its message rate from before the fault.
 	ThroughputNotRecovered Kind = "throughput-not-recovered"
 	// NotHealed means that a fault was still in effect at the end of the run.
@@ -120,6 +123,8 @@ type Result struct {
 	// Paths contains the result of each path, in the order in which the history lists them.
 	Paths  []PathResult  `json:"paths"`
 	Faults []FaultResult `json:"faults"`
+	// Applications has an entry for each client with temporary queues that was served before the first fault.
+	Applications []ApplicationResult `json:"applications,omitempty"`
 
 	Violations []Violation `json:"violations"`
 	// NotChecked has a sentence for each reason why a client could have stalled without causing a violation.

@@ -11,7 +11,8 @@ import (
 // This file defines all faults, each as a single value. These fields and helpers recur throughout: Hold is
 // how long the fault stays in effect. on(selector, action) applies the action to the selected nodes or
 // containers. withChange does the same for a change to nodes that is recorded so that it can be undone.
-// Sparing names the part of the cluster that the fault leaves untouched.
+// Sparing names the part of the cluster that the fault leaves untouched. ServingApplications extends the
+// time limit to the applications with temporary queues.
 //
 // A name consists of what is affected and what happens to it, and then any qualifier: "leader-paused-2s".
 
@@ -128,7 +129,7 @@ var processFaults = []Fault{
 	{
 		Name:        "follower-stopped",
 		Description: "A follower of the queue is stopped (SIGTERM). The load balancer must route around it.",
-		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).ServingApplications().Sparing(checker.QueueNode),
 		Alerts:      nodeDown,
 		NoRepairs:   true,
 		Requires:    needsNodes(3),
@@ -138,7 +139,7 @@ var processFaults = []Fault{
 	{
 		Name:        "leader-killed",
 		Description: "The queue's leader is killed (SIGKILL). The load balancer must route around it.",
-		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).ServingApplications(),
 		Alerts:      nodeDown,
 		Inject:      on(leader, kill),
 		Check:       CheckRoutedAround,
@@ -146,7 +147,7 @@ var processFaults = []Fault{
 	{
 		Name:        "follower-killed",
 		Description: "A follower of the queue is killed (SIGKILL).",
-		Expect:      ExpectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).ServingApplications().Sparing(checker.QueueNode),
 		Alerts:      nodeDown,
 		Inject:      on(follower, kill),
 	},
@@ -173,7 +174,7 @@ var processFaults = []Fault{
 	{
 		Name:        "leader-stopped",
 		Description: "The leader's container is stopped gracefully (SIGTERM), so the node drains and shuts down.",
-		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).ServingApplications(),
 		Alerts:      nodeDown,
 		NoRepairs:   true,
 		Inject:      on(leader, stop),
@@ -182,7 +183,7 @@ var processFaults = []Fault{
 		Name:        "leader-paused",
 		Description: "All processes of the leader are paused. Its connections stay open but unresponsive.",
 		Hold:        12 * time.Second,
-		Expect:      ExpectWithin(15*time.Second, 20*time.Second).WhileUnresponsive(),
+		Expect:      ExpectWithin(15*time.Second, 20*time.Second).ServingApplications().WhileUnresponsive(),
 		Alerts:      nodeDown.Allowing("RabbitMQNetworkPartition"),
 		NoRepairs:   true,
 		Inject:      on(leader, pause),
@@ -190,7 +191,7 @@ var processFaults = []Fault{
 	Fault{
 		Name:        "app-stopped",
 		Description: "RabbitMQ is stopped on the leader (rabbitmqctl stop_app). Its Erlang VM keeps running.",
-		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).ServingApplications(),
 		Alerts:      nodeDown,
 		NoRepairs:   true,
 	}.withChange(leader, appStopped),
@@ -213,7 +214,7 @@ var processFaults = []Fault{
 		Name: "rolling-restart",
 		Description: "Every node is restarted gracefully, one at a time, each after the previous node has " +
 			"recovered.",
-		Expect:       ExpectWithin(5*time.Second, 10*time.Second),
+		Expect:       ExpectWithin(5*time.Second, 10*time.Second).ServingApplications(),
 		StaysHealthy: true,
 		NoRepairs:    true,
 		Requires:     needsNodes(3),
@@ -239,7 +240,7 @@ var networkFaults = []Fault{
 		Description: "The leader is partitioned from its peers. The load balancer can still reach it, and must " +
 			"route around it.",
 		Hold:      15 * time.Second,
-		Expect:    ExpectWithin(20*time.Second, 30*time.Second).WhileUnresponsive(),
+		Expect:    ExpectWithin(20*time.Second, 30*time.Second).ServingApplications().WhileUnresponsive(),
 		Alerts:    partitioned.Allowing("RabbitMQNoPublisherConfirms"),
 		NoRepairs: true,
 		Requires:  needsNodesAndTools(3),
@@ -250,7 +251,7 @@ var networkFaults = []Fault{
 		Name:        "follower-partitioned",
 		Description: "A follower is partitioned from its peers. Clients and the load balancer can still reach it.",
 		Hold:        15 * time.Second,
-		Expect:      ExpectWithin(20*time.Second, 30*time.Second).WhileUnresponsive(),
+		Expect:      ExpectWithin(20*time.Second, 30*time.Second).ServingApplications().WhileUnresponsive(),
 		Alerts:      partitioned,
 		NoRepairs:   true,
 		Requires:    needsNodesAndTools(3),
@@ -388,7 +389,7 @@ var overloadFaults = []Fault{
 	{
 		Name:         "leader-paused-100ms",
 		Description:  "All processes of the leader are paused for a tenth of a second.",
-		Expect:       ExpectWithin(5*time.Second, 10*time.Second),
+		Expect:       ExpectWithin(5*time.Second, 10*time.Second).ServingApplications(),
 		StaysHealthy: true,
 		NoRepairs:    true,
 		Inject:       on(leader, pauseFor(100*time.Millisecond)),
@@ -406,7 +407,7 @@ var overloadFaults = []Fault{
 		Name:        "leader-paused-long",
 		Description: "All processes of the leader are paused for two minutes, so its peers consider it down.",
 		Hold:        2 * time.Minute,
-		Expect:      ExpectWithin(15*time.Second, 20*time.Second).WhileUnresponsive(),
+		Expect:      ExpectWithin(15*time.Second, 20*time.Second).ServingApplications().WhileUnresponsive(),
 		Alerts:      nodeDown.Allowing("RabbitMQNetworkPartition", "RabbitMQBackendServerDown"),
 		NoRepairs:   true,
 		Inject:      on(leader, pause),
@@ -415,7 +416,7 @@ var overloadFaults = []Fault{
 		Name:        "minority-paused",
 		Description: "All processes are paused on as many nodes as the queue can lose without losing its quorum.",
 		Hold:        12 * time.Second,
-		Expect:      ExpectWithin(15*time.Second, 20*time.Second).WhileUnresponsive(),
+		Expect:      ExpectWithin(15*time.Second, 20*time.Second).ServingApplications().WhileUnresponsive(),
 		// This fault pauses two of five nodes. An application's queue with three replicas may have two of them on
 		// those nodes, and then has no leader.
 		Alerts: nodeDown.Allowing("RabbitMQNetworkPartition", "RabbitMQBackendServerDown",
@@ -775,7 +776,7 @@ var harmlessFaults = []Fault{
 		Name:        history.Baseline,
 		Description: "Nothing is done for ten minutes.",
 		Hold:        10 * time.Minute,
-		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).ServingApplications(),
 		NoRepairs:   true,
 		Inject:      doNothing,
 	},
@@ -783,7 +784,7 @@ var harmlessFaults = []Fault{
 		Name:        "leader-paused-2s",
 		Description: "All processes of the leader are paused for two seconds, which must not count as a failure.",
 		Hold:        30 * time.Second,
-		Expect:      ExpectWithin(5*time.Second, 10*time.Second),
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).ServingApplications(),
 		NoRepairs:   true,
 		Inject:      on(leader, pauseFor(2*time.Second)),
 	},

@@ -26,6 +26,7 @@ type line struct {
 	Publish     *Publish     `json:"publish,omitempty"`
 	Delivery    *Delivery    `json:"delivery,omitempty"`
 	Declaration *Declaration `json:"declaration,omitempty"`
+	Service     *Service     `json:"service,omitempty"`
 }
 
 // Write writes the history as JSON lines. The first line describes the run, and each further line contains
@@ -63,12 +64,18 @@ func (h History) Write(w io.Writer) error {
 			return err
 		}
 	}
+	for i := range h.Services {
+		if err := encoder.Encode(line{Service: &h.Services[i]}); err != nil {
+			return err
+		}
+	}
 	return buffered.Flush()
 }
 
 // recordCount returns the number of lines that follow the first line.
 func (h History) recordCount() int {
-	return len(h.Faults) + len(h.Events) + len(h.Publishes) + len(h.Deliveries) + len(h.Declarations)
+	return len(h.Faults) + len(h.Events) + len(h.Publishes) + len(h.Deliveries) + len(h.Declarations) +
+		len(h.Services)
 }
 
 // read parses the output of Write. The first line must describe the run, but the records can be in any
@@ -111,9 +118,11 @@ func read(r io.Reader) (History, error) {
 			h.Deliveries = append(h.Deliveries, *l.Delivery)
 		case l.Declaration != nil:
 			h.Declarations = append(h.Declarations, *l.Declaration)
+		case l.Service != nil:
+			h.Services = append(h.Services, *l.Service)
 		default:
 			return History{},
-				fmt.Errorf("record %d is not a history, fault, event, publish, delivery or declaration", n)
+				fmt.Errorf("record %d is not a history, fault, event, publish, delivery, declaration or service", n)
 		}
 	}
 }

@@ -168,6 +168,8 @@ type History struct {
 	Workload string `json:"workload,omitempty"`
 	// Paths lists the routes that the traffic used, in display order. It does not include Stored.
 	Paths []string `json:"paths"`
+	// Applications lists the clients with temporary queues that ran beside the workload, if any.
+	Applications []Application `json:"applications,omitempty"`
 	// Traffic is the period during which the producers were publishing. Availability is evaluated over this
 	// period.
 	Traffic Span `json:"traffic"`
@@ -189,6 +191,7 @@ type History struct {
 	Events       []Event       `json:"-"`
 	Faults       []FaultWindow `json:"-"`
 	Declarations []Declaration `json:"-"`
+	Services     []Service     `json:"-"`
 }
 
 // End returns the latest offset that is recorded in the history.
@@ -209,6 +212,9 @@ func (h History) End() time.Duration {
 	for _, d := range h.Declarations {
 		end = max(end, d.At, d.Done)
 	}
+	for _, s := range h.Services {
+		end = max(end, s.At)
+	}
 	return end
 }
 
@@ -219,4 +225,5 @@ func (h *History) sort() {
 	slices.SortStableFunc(h.Events, func(a, b Event) int { return cmp.Compare(a.At, b.At) })
 	slices.SortStableFunc(h.Faults, func(a, b FaultWindow) int { return cmp.Compare(a.Started, b.Started) })
 	slices.SortStableFunc(h.Declarations, func(a, b Declaration) int { return cmp.Compare(a.At, b.At) })
+	slices.SortStableFunc(h.Services, func(a, b Service) int { return cmp.Compare(a.At, b.At) })
 }

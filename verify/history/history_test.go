@@ -190,6 +190,8 @@ func sampleHistory() History {
 			{Client: "c", Name: "x", Call: Declare, Type: "direct", At: 1, Done: 2, Response: Done},
 			{Client: "c", Name: "x", Call: Inspect, At: 3},
 		},
+		Applications: []Application{{Name: "a", Role: Requester, Path: LoadBalancer}},
+		Services:     []Service{{Application: "a", Node: "rabbit1", At: 7}},
 	}
 }
 

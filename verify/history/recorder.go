@@ -26,6 +26,8 @@ type Recorder struct {
 	pathIndexes map[string]int
 	// lastConfirms contains the time of the latest confirm on each path. See LastConfirm.
 	lastConfirms map[string]time.Duration
+	// lastServed contains the time of the latest Service of each Application, by name.
+	lastServed map[string]time.Duration
 }
 
 // Audience specifies which consumers should receive each message.
@@ -73,6 +75,7 @@ func NewRecorder(scenario string, paths ...string) *Recorder {
 		messages:     map[string]messageState{},
 		activity:     map[string]pathActivity{},
 		lastConfirms: map[string]time.Duration{},
+		lastServed:   map[string]time.Duration{},
 	}
 }
 
@@ -213,6 +216,33 @@ func (r *Recorder) Declare(d Declaration) (done func(answer Response, found stri
 	}
 }
 
+// AddApplication records that a client of the applications takes part in the run.
+func (r *Recorder) AddApplication(a Application) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.history.Applications = append(r.history.Applications, a)
+}
+
+// Served records that a client of the applications has just been served on a node.
+func (r *Recorder) Served(application, node string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.Now()
+	r.history.Services = append(r.history.Services, Service{Application: application, Node: node, At: now})
+	r.lastServed[application] = now
+}
+
+// LastServed returns the time at which each client of the applications was last served, or 0 if it never was.
+func (r *Recorder) LastServed() map[Application]time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	times := make(map[Application]time.Duration, len(r.history.Applications))
+	for _, a := range r.history.Applications {
+		times[a] = r.lastServed[a.Name]
+	}
+	return times
+}
+
 // Event records an event at the current time.
 func (r *Recorder) Event(kind Kind, subject, text string) {
 	r.mu.Lock()
@@ -338,5 +368,7 @@ func (r *Recorder) History() History {
 	h.Events = slices.Clone(h.Events)
 	h.Faults = slices.Clone(h.Faults)
 	h.Declarations = slices.Clone(h.Declarations)
+	h.Applications = slices.Clone(h.Applications)
+	h.Services = slices.Clone(h.Services)
 	return h
 }

@@ -120,6 +120,26 @@ func (r Run) SpeedNote() string {
 		"%s. %s", Duration(r.Speed.Restart), Duration(r.Speed.Gap), limits)
 }
 
+// HasApplications reports whether applications with temporary queues ran in any scenario.
+func (r Run) HasApplications() bool {
+	return slices.ContainsFunc(r.Scenarios, func(s Scenario) bool { return len(s.Verdict.Applications) > 0 })
+}
+
+// ApplicationPause returns the longest pause of an application with temporary queues that connects through
+// the load balancer, or "-" if there was none.
+func (s Scenario) ApplicationPause() string {
+	var longest time.Duration
+	for _, a := range s.Verdict.Applications {
+		if a.Path == history.LoadBalancer {
+			longest = max(longest, a.LongestPause.Length())
+		}
+	}
+	if longest == 0 {
+		return "-"
+	}
+	return Duration(longest)
+}
+
 // HasAlerts reports whether any scenario recorded alerts.
 func (r Run) HasAlerts() bool {
 	return slices.ContainsFunc(r.Scenarios, func(s Scenario) bool { return len(s.Alerts) > 0 })

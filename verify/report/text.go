@@ -48,7 +48,10 @@ func Print(w io.Writer, r Run) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	columns := "SCENARIO\tVERDICT\tCONFIRMED\tLOST\tUNKNOWN\tOUTAGE\tVIA BALANCER\tANY NODE\t" +
 		"DELIVERIES\tRECOVERY"
-	hasAlerts := r.HasAlerts()
+	hasApplications, hasAlerts := r.HasApplications(), r.HasAlerts()
+	if hasApplications {
+		columns += "\tAPPS"
+	}
 	if hasAlerts {
 		columns += "\tALERT"
 	}
@@ -65,6 +68,9 @@ func Print(w io.Writer, r Run) error {
 			s.formatLongestPause("", confirmPause), s.formatLongestPause(history.LoadBalancer, confirmPause),
 			s.formatLongestPause(history.AnyNode, confirmPause),
 			s.formatLongestPause("", deliveryPause), s.formatRecovery())
+		if hasApplications {
+			fmt.Fprintf(table, "\t%s", s.ApplicationPause())
+		}
 		if hasAlerts {
 			fmt.Fprintf(table, "\t%s", s.Alert())
 		}
@@ -78,6 +84,9 @@ func Print(w io.Writer, r Run) error {
 		"VIA BALANCER is the same through the load balancer, and ANY NODE for direct connections with failover.")
 	fmt.Fprintln(w, "DELIVERIES is the longest time without a delivery.")
 	fmt.Fprintln(w, "RECOVERY is the time from healing the fault until the cluster was fully healthy.")
+	if hasApplications {
+		fmt.Fprintln(w, "APPS is the longest pause of an application with temporary queues, via the load balancer.")
+	}
 	if hasAlerts {
 		fmt.Fprintln(w, "ALERT is the first required alert, and how long after the fault it fired.")
 	}

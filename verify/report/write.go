@@ -53,6 +53,9 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{
 		// The eight fixed columns are the five message counts, the longest time without a delivery, the p99 of
 		// confirms and the recovery time.
 		columns := 8 + len(r.Paths())
+		if r.HasApplications() {
+			columns++
+		}
 		if r.HasAlerts() {
 			columns++
 		}

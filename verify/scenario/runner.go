@@ -181,6 +181,9 @@ func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.H
 	}
 	guarantee, _ := checker.GuaranteeOf(h.Workload) // The checker reports an unknown workload.
 	result.Guarantee = s.describeGuarantees(guarantee, h.Speed)
+	if len(h.Applications) > 0 {
+		result.Guarantee += " " + s.describeApplicationLimits()
+	}
 	result.Verdict = checker.Check(h, s.expectations(r.checksRepairs()))
 	result.Verdict.Violations = append(result.Verdict.Violations, e.violations...)
 	r.checkAlerts(ctx, s, h, &result)
@@ -205,6 +208,8 @@ type execution struct {
 	result   *report.Scenario
 	// unhealed is true if a fault could not be healed.
 	unhealed atomic.Bool
+	// faultsBegan is true once the first step has started to inject its fault.
+	faultsBegan bool
 	// violations lists the violations that concern automatic repairs, which the history does not show.
 	violations []checker.Violation
 
@@ -292,7 +297,10 @@ func (e *execution) runFaults(ctx context.Context, target fault.Target) error {
 		}
 	}
 	e.startPhase("cool-down")
-	return wait.Sleep(ctx, e.coolDown(e.scenario))
+	if err := wait.Sleep(ctx, e.coolDown(e.scenario)); err != nil {
+		return err
+	}
+	return e.awaitApplications(ctx)
 }
 
 // seed returns the seed for a step. It depends on the scenario's name, so a repeated scenario, which has a
@@ -308,6 +316,10 @@ func (e *execution) runStep(ctx context.Context, step Step, target fault.Target)
 	if err := wait.Sleep(ctx, step.Pause); err != nil {
 		return err
 	}
+	if err := e.awaitApplications(ctx); err != nil {
+		return err
+	}
+	e.faultsBegan = true
 	return e.recordRepairs(ctx, step.Fault.Name, step.Fault.NoRepairs, func() error {
 		if err := e.injectAndHeal(ctx, step, target); err != nil {
 			return err
@@ -385,6 +397,9 @@ func (e *execution) injectAndHeal(ctx context.Context, step Step, target fault.T
 		return err
 	}
 	if err := e.awaitConfirms(ctx, step.Fault.Expect, injected); err != nil {
+		return err
+	}
+	if err := e.awaitApplicationsDuringFault(ctx, step.Fault.Expect, injected); err != nil {
 		return err
 	}
 	if step.Fault.Check == nil {

@@ -163,3 +163,13 @@ func (s Scenario) describeGuarantees(g checker.Guarantee, speed history.Speed) s
 	}
 	return g.String()
 }
+
+// describeApplicationLimits describes in plain English what the applications with temporary queues can rely
+// on during the scenario.
+func (s Scenario) describeApplicationLimits() string {
+	const afterwards = "Every application with temporary queues is served again once the cluster has recovered."
+	if len(s.Steps) == 1 && s.Steps[0].Fault.Expect.ServesApplications {
+		return afterwards + " Through the load balancer, it pauses for no longer than confirms may."
+	}
+	return afterwards
+}

@@ -142,7 +142,12 @@ func (r StackEnv) Prepare(ctx context.Context, scenario string) (fault.Target, e
 
 // Clear implements Environment.
 func (r StackEnv) Clear(ctx context.Context, target fault.Target) error {
-	return r.eachQueue(ctx, target, traffic.Queue.Delete)
+	if err := r.eachQueue(ctx, target, traffic.Queue.Delete); err != nil || !r.Traffic.Applications {
+		return err
+	}
+	return r.retry(ctx, func(ctx context.Context) error {
+		return traffic.DeleteApplicationExchange(ctx, r.Cluster, target.Queue)
+	})
 }
 
 // eachQueue calls do for every queue of a scenario. It processes one queue at a time, plus one more in

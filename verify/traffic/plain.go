@@ -55,6 +55,35 @@ func dialPlain(path Path, endpoint string, config *tls.Config) (*plainConn, erro
 	return conn, nil
 }
 
+// maxDialsForNode limits the search for a node behind the load balancer, which may have far more clients than
+// the other nodes, and then gets no new ones.
+const maxDialsForNode = 20
+
+// dialNode is like dialPlain, but tries to reach the given node through the load balancer. It keeps the
+// connections to other nodes open meanwhile, because the load balancer chooses the node with the fewest. It
+// settles for another node if it has to.
+func dialNode(path Path, endpoint, node string, config *tls.Config) (*plainConn, error) {
+	conn, err := dialPlain(path, endpoint, config)
+	if err != nil || node == "" {
+		return conn, err
+	}
+	for dials := 1; dials < maxDialsForNode && conn.node() != node; dials++ {
+		next, err := dialPlain(path, endpoint, config)
+		if err != nil {
+			break
+		}
+		defer conn.close()
+		conn = next
+	}
+	return conn, nil
+}
+
+// node returns the Erlang name of the connected node, or "" if the node does not belong to a stack.
+func (conn *plainConn) node() string {
+	name, _ := conn.connection.Properties["node"].(string)
+	return name
+}
+
 // close closes the connection, waiting at most closeTimeout for the broker.
 func (conn *plainConn) close() { _ = conn.connection.CloseDeadline(time.Now().Add(closeTimeout)) }
 
@@ -72,11 +101,14 @@ func (t *Traffic) runWithReconnect(
 	ctx context.Context, running *sync.WaitGroup, name string, path Path, work func(*plainConn) error,
 ) {
 	recordState := t.stateTextRecorder(name)
+	wantedNode := path.firstNode
+	isReported := false // whether the history shows that the client is disconnected
 	connectAndWork := func(endpoint string) error {
-		conn, err := dialPlain(path, endpoint, t.config.TLS)
+		conn, err := dialNode(path, endpoint, wantedNode, t.config.TLS)
 		if err != nil {
 			return err
 		}
+		wantedNode, isReported = "", false
 		defer conn.close()
 		defer context.AfterFunc(ctx, conn.close)()
 		recordState("connected", nil)
@@ -85,10 +117,11 @@ func (t *Traffic) runWithReconnect(
 	running.Go(func() {
 		for next := 0; ctx.Err() == nil; next++ {
 			err := connectAndWork(path.Endpoints[next%len(path.Endpoints)])
-			if ctx.Err() == nil {
+			if ctx.Err() == nil && !isReported {
 				recordState("disconnected", err)
-				_ = wait.Sleep(ctx, retryInterval) // the loop condition handles cancellation
+				isReported = true
 			}
+			_ = wait.Sleep(ctx, retryInterval) // the loop condition handles cancellation
 		}
 	})
 }

@@ -198,11 +198,7 @@ func Sweep(ctx context.Context, c *cluster.Cluster, prefix string) error {
 		return err
 	}
 	queuesErr := sweep("queues", func(name string) error { return Queue{Name: name}.Delete(ctx, c) })
-	exchangesErr := sweep("exchanges", func(name string) error {
-		return c.QueryAnyNode(ctx, func(api *rabbithole.Client) error {
-			return closeBody(api.DeleteExchange(VHost, name))
-		})
-	})
+	exchangesErr := sweep("exchanges", func(name string) error { return deleteExchange(ctx, c, name) })
 	policiesErr := sweep("policies", func(name string) error { return deletePolicy(ctx, c, name) })
 	if err := errors.Join(queuesErr, exchangesErr, policiesErr); err != nil {
 		return fmt.Errorf("deleting the leftovers of earlier runs: %w", err)

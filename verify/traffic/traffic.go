@@ -49,6 +49,8 @@ type Config struct {
 	// Plain replaces Warren's client library with amqp091-go and a simple reconnect loop. It only supports
 	// workloads whose clients do nothing but publish and consume.
 	Plain bool
+	// Applications adds publish-and-subscribe and request-reply with temporary queues. It requires Cluster.
+	Applications bool
 }
 
 // String describes the traffic in a sentence.
@@ -69,6 +71,10 @@ func (c Config) String() string {
 		len(c.Paths), len(c.Paths), c.Rate, unsafeOptions)
 	if c.Workload.Description != "" {
 		text += ". " + strings.TrimSuffix(c.Workload.Description, ".")
+	}
+	if c.Applications {
+		text += ". Beside them, plain amqp091-go clients used publish-and-subscribe and request-reply with " +
+			"temporary queues on every node"
 	}
 	return text
 }
@@ -129,6 +135,9 @@ func (t *Traffic) start(producerCtx context.Context) error {
 	if t.config.Workload.Queue.Count > 0 {
 		t.startManyQueues(producerCtx, t.config.Paths[0])
 		return nil
+	}
+	if t.config.Applications {
+		t.startApplications(producerCtx)
 	}
 	if t.config.Plain {
 		t.startPlain(producerCtx)
@@ -243,6 +252,8 @@ type Path struct {
 	Name string
 	// Endpoints are AMQP URIs. They contain credentials, so they must never be printed.
 	Endpoints []string
+	// firstNode is the Erlang name of the node on which a plain client tries to start, if it has a preference.
+	firstNode string
 }
 
 // Paths returns all routes to a stack's cluster: through the load balancers, directly to any node with

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -62,4 +63,47 @@ func TestStoppedQueuesAreReported(t *testing.T) {
 		require.NoError(t, c.Start(t.Context(), node.Container))
 	}
 	livetest.WaitHealthy(t, c)
+}
+
+// A durable classic queue on a killed node makes RabbitMQ refuse every publish to its exchange, until the
+// doctor's command has removed the binding.
+//
+//cluster:shared
+func TestQueueThatBlocksAnExchangeIsNamed(t *testing.T) {
+	const exchange = "amq.fanout"
+	c := livetest.Open(t)
+	victim := c.Nodes()[1]
+	classic := traffic.Queue{Name: "-warren test's queue", Type: topology.ClassicQueue, Node: victim.NodeName}
+	require.NoError(t, classic.Declare(t.Context(), c))
+	t.Cleanup(func() { assert.NoError(t, classic.Delete(context.Background(), c)) })
+	connection, err := c.DialAMQP(t.Context(), c.Outputs().AMQPURLs[0], nil)
+	require.NoError(t, err)
+	defer connection.Close()
+	channel, err := connection.Channel()
+	require.NoError(t, err)
+	require.NoError(t, channel.QueueBind(classic.Name, "", exchange, false, nil))
+	require.NoError(t, channel.Confirm(false))
+	isConfirmed := func() bool {
+		confirmation, err := channel.PublishWithDeferredConfirm(exchange, "", true, false, amqp.Publishing{})
+		require.NoError(t, err)
+		acked, err := confirmation.WaitContext(contextWithTimeout(t))
+		require.NoError(t, err)
+		return acked
+	}
+	require.True(t, isConfirmed())
+
+	require.NoError(t, c.Kill(t.Context(), victim.Container))
+	t.Cleanup(func() {
+		assert.NoError(t, c.Start(context.Background(), victim.Container))
+		assert.NoError(t, doctor.WaitRecovered(context.Background(), c, livetest.RecoveryTimeout))
+	})
+	diagnosis := waitForDiagnosis(t, c, "queue-down")
+	assert.False(t, isConfirmed())
+	assert.Contains(t, diagnosis.Summary, "publishes to the exchange "+exchange+" fail")
+	status, err := doctor.Check(t.Context(), c)
+	require.NoError(t, err)
+	assert.Contains(t, fmt.Sprint(status.Problems()), diagnosis.Summary)
+
+	runDockerFixes(t, diagnosis)
+	assert.True(t, isConfirmed())
 }

@@ -20,7 +20,8 @@ var classicRules = []rule[*plan.Queue]{
 					return "has crashed, and exists only on " + node
 				}
 			}
-			return reportIf(q.Down(), "is %s, and exists only on %s", q.Status, joinNodeNames(hostingNodes(q)))
+			return reportIf(q.Down(), "is %s, and exists only on %s%s", q.Status, joinNodeNames(hostingNodes(q)),
+				s.blockedExchangesNote(q))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
 			fix := []string{"# Start the queue's node. If the node is already running, check its log to see why " +
@@ -33,7 +34,12 @@ var classicRules = []rule[*plan.Queue]{
 					}
 				}
 			}
-			return monitoring.RunbookQueueDown, fix
+			if len(e.Status.service.blockedExchanges[q.QueueID]) == 0 {
+				return monitoring.RunbookQueueDown, fix
+			}
+			explanation := monitoring.RunbookQueueDown + " RabbitMQ refuses (nacks) every publish that is routed " +
+				"to the queue. The exchange's other queues still store the message, so each retry adds a copy to them."
+			return explanation, append(fix, e.unbindCommands(q)...)
 		},
 	},
 	{

@@ -13,6 +13,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"warren/internal/observe"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -56,6 +57,7 @@ func (w *Watcher) Check(ctx context.Context) (Status, error) {
 		wg.Go(func() { check.connect(ctx, nil) })
 		wg.Go(func() { check.countDrops(ctx) })
 		wg.Go(func() { check.findStuckQueues(ctx) })
+		wg.Go(func() { check.findBlockedExchanges(ctx) })
 		wg.Wait()
 		check.findDeliveryLimits(ctx)
 		if ctx.Err() != nil {
@@ -83,6 +85,8 @@ type service struct {
 	dropsAtLimit map[string]int64
 	// deliveryLimits is only set if messages have been dropped at a delivery limit.
 	deliveryLimits deliveryLimits
+	// blockedExchanges contains the exchanges to which each classic queue that is down is bound.
+	blockedExchanges map[plan.QueueID][]string
 	// unchecked describes each check that could not be made, with the reason.
 	unchecked []string
 }
@@ -139,6 +143,7 @@ func checkService(ctx context.Context, c *cluster.Cluster, s *Status) service {
 	var wg sync.WaitGroup
 	wg.Go(func() { check.connect(ctx, c.Outputs().Users) })
 	wg.Go(func() { check.inspectNodes(ctx) })
+	wg.Go(func() { check.findBlockedExchanges(ctx) })
 	wg.Go(func() { check.countDrops(ctx) })
 	for _, n := range s.Nodes {
 		if n.AMQP {

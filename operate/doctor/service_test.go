@@ -98,6 +98,9 @@ func serviceDiagnosisTests() []diagnosisTest {
 			both(func(e *examinationFixture) { takeDownRabbit2(e, "restarting", false) }, crashed)},
 		{"node-crashed", "signal: killed", "warren:memoryLimit", crashed},
 		{"queue-stopped", "ha_queue", "restart_stopped", stopAllReplicas},
+		{"queue-down", "publishes to the exchanges a, b fail", "-- '[{rabbit_binding:remove", both(
+			func(e *examinationFixture) { e.Status.Queues[0].Type, e.Status.Queues[0].State = "classic", "down" },
+			withService(service{blockedExchanges: map[plan.QueueID][]string{haQueue: {"a", "b"}}}))},
 		{"queue-half-deleted", "ha_queue", "delete_queue", deletedOn("rabbit1", "rabbit2", "rabbit3")},
 		{"queue-down", "has crashed", "warren stop", both(
 			func(e *examinationFixture) { e.Status.Queues[0].Type = "classic" },
@@ -172,6 +175,16 @@ func TestQueueThatMayHaveDataIsNeverDeleted(t *testing.T) {
 			assert.NotContains(t, strings.Join(d.Fix, "\n"), "delete_queue")
 		}
 	}
+}
+
+func TestQueueWithoutBindingsBlocksNoExchange(t *testing.T) {
+	e := healthyExamination()
+	e.Status.Queues[0].Type, e.Status.Queues[0].State = "classic", "down"
+	e.Status.service.blockedExchanges = map[plan.QueueID][]string{haQueue: nil}
+	diagnoses := e.diagnose()
+	require.Len(t, diagnoses, 1)
+	assert.NotContains(t, diagnoses[0].Summary, "publishes")
+	assert.NotContains(t, strings.Join(diagnoses[0].Fix, "\n"), "bindings")
 }
 
 func TestBusyClusterGetsNoDiagnosis(t *testing.T) {

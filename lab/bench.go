@@ -60,9 +60,9 @@ func newBench() *cobra.Command {
 	flags.IntVar(&f.Repetitions, "repetitions", 5, "number of times to measure each variant")
 	flags.DurationVar(&f.LoadDuration, "load-duration", 3*time.Second, "duration of a throughput measurement")
 	flags.DurationVar(&f.FaultDuration, "fault-duration", 20*time.Second,
-		"duration of a network partition, and of each fault in many-queues")
-	flags.DurationVar(&f.StressDuration, "stress-duration", 10*time.Minute,
-		"how long false-alarms overloads the clusters")
+		"duration of a partition or a freeze, and of a kill with many or temporary queues")
+	flags.DurationVar(&f.StressDuration, "stress-duration", 2*time.Minute,
+		"how long false-alarms overloads the clusters in each repetition")
 	flags.IntSliceVar(&f.Queues, "queues", []int{1, 1000}, "queue counts to measure in many-queues")
 	flags.StringSliceVar(&f.Faults, "fault", bench.ManyQueuesFaults, "faults to inject in many-queues")
 	flags.Float64Var(&f.Scale, "scale", 1,

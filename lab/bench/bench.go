@@ -26,10 +26,10 @@ type Options struct {
 	Repetitions int
 	// LoadDuration is the duration of a throughput measurement.
 	LoadDuration time.Duration
-	// StressDuration is how long the false-alarms benchmark overloads the clusters.
+	// StressDuration is how long the false-alarms benchmark overloads the clusters in each repetition.
 	StressDuration time.Duration
-	// FaultDuration is how long a leader is isolated from its peers in the outage benchmarks, and how long
-	// each fault lasts in the many-queues benchmark.
+	// FaultDuration is how long a node is partitioned or frozen, and how long it stays killed in the benchmarks
+	// with many queues or with temporary queues.
 	FaultDuration time.Duration
 	// Queues lists the queue counts that the many-queues benchmark measures. Faults is the subset of
 	// ManyQueuesFaults that this benchmark injects.
@@ -45,8 +45,9 @@ type Options struct {
 // are adjacent.
 func All(o Options) []Benchmark {
 	return slices.Concat(throughputBenchmarks(), outages(), []Benchmark{
-		falseAlarms(), autoRepairs(), repairCPU(), firstDeployment(), remoteHosts(), rollingDeployment(),
-		queueTypes(), manyQueues(o), fastProducer(o.Scale), recoveryTimes(o.Scale), statusCost(o.Scale),
+		temporaryQueues(), falseAlarms(), autoRepairs(), repairCPU(), firstDeployment(), remoteHosts(),
+		rollingDeployment(), queueTypes(), manyQueues(o), electionStorm(), fastProducer(o.Scale),
+		recoveryTimes(o.Scale), statusCost(o.Scale),
 	})
 }
 

@@ -214,17 +214,20 @@ func missedTargets(r Result) []TargetResult {
 	return slices.DeleteFunc(r.Targets, func(t TargetResult) bool { return t.Status != Missed })
 }
 
-func TestOnlyAReturningNodeMayPause100MillisecondsLonger(t *testing.T) {
+func TestOnlyAReturningNodeMayPauseAsLongAsWithStockSettings(t *testing.T) {
 	for _, c := range []struct {
 		metric        Metric
 		warren, stock float64
 		missed        int
 	}{
-		{pauseRejoining, 0.231, 0.132, 0},
-		{pauseRejoining, 0.233, 0.132, 1},
+		{pauseRejoining, 0.150, 0.132, 1},
 		{pauseRejoining, 2.19, 2, 0},
 		{pauseRejoining, 2.21, 2, 1},
-		{pauseRolling, 0.150, 0.132, 1},
+		{pauseKilled, 5.1, 10, 1},
+		{pausePartitioned, 5.1, 10, 1},
+		{pauseFrozen, 4.9, 10, 0},
+		{pauseFrozen, 5.1, 10, 1},
+		{pauseRolling, 5.1, 10, 1},
 	} {
 		benchmark := manyQueues(Options{Queues: []int{1000}})
 		r := Result{Metrics: benchmark.Metrics, targets: benchmark.Targets}

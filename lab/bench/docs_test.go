@@ -49,6 +49,12 @@ func checkFile(t *testing.T, path, want string) {
 	assert.Equal(t, want, string(got), "%s is out of date: run `go test ./lab/bench -update`", path)
 }
 
+// isRecorded reports whether a benchmark has a published result.
+func isRecorded(name string) bool {
+	_, err := os.Stat(filepath.Join("results", name+".json"))
+	return err == nil
+}
+
 // recordedRun reads the saved output of `warren-lab bench --only NAME --json`.
 func recordedRun(t *testing.T, name string) Run {
 	t.Helper()
@@ -64,14 +70,18 @@ func recordedRun(t *testing.T, name string) Run {
 // resultTable returns a benchmark's table, followed by the conditions of its run and by any problems.
 func resultTable(t *testing.T, name string, metrics []string) string {
 	t.Helper()
-	run := recordedRun(t, name)
-	result := run.Benchmarks[0]
 	selected, err := Select(All(Options{}), []string{name})
 	require.NoError(t, err)
-	result.Metrics = slices.DeleteFunc(slices.Clone(selected[0].Metrics), func(m Metric) bool {
+	shown := slices.DeleteFunc(slices.Clone(selected[0].Metrics), func(m Metric) bool {
 		return !slices.Contains(metrics, m.Name)
 	})
-	require.Len(t, result.Metrics, len(metrics), "%s lacks one of the metrics %q", name, metrics)
+	require.Len(t, shown, len(metrics), "%s lacks one of the metrics %q", name, metrics)
+	if !isRecorded(name) {
+		return "*No result has been published.*\n"
+	}
+	run := recordedRun(t, name)
+	result := run.Benchmarks[0]
+	result.Metrics = shown
 
 	paragraphs := []string{markdownTable(result.Table()), "*" + run.Conditions() + "*\n"}
 	for _, problem := range result.problems() {
@@ -84,6 +94,7 @@ func resultTable(t *testing.T, name string, metrics []string) string {
 func compareWithStock(t *testing.T) (table, svg string) {
 	t.Helper()
 	const direct, thousand = "confirms, any node", ", queues: 1000"
+	const temporary = "outage/temporary-queues"
 	pause := Metric{Name: "Longest time without a publisher confirm (shorter is better)", Unit: Seconds}
 	bars := Result{Name: "Warren and stock RabbitMQ"}
 	lines := [][]string{{"Fault", "Warren", "Stock", "Ratio"}}
@@ -93,12 +104,19 @@ func compareWithStock(t *testing.T) (table, svg string) {
 	}{
 		{"Leader killed, 1 queue", "outage/leader-killed", direct, "", 9},
 		{"Leader partitioned, 1 queue", "outage/leader-partitioned", direct, "", 9},
+		{"Leader frozen, 1 queue", "outage/leader-paused", direct, "", 9},
+		{"Node killed, temporary queues", temporary, pausePublishers.Name, ", node killed", 3},
+		{"Node partitioned, temporary queues", temporary, pausePublishers.Name, ", node partitioned", 3},
+		{"Node frozen, temporary queues", temporary, pausePublishers.Name, ", node frozen", 3},
 		{"Node killed, 1,000 queues", "many-queues", pauseKilled.Name, thousand, 3},
 		{"Node coming back, 1,000 queues", "many-queues", pauseRejoining.Name, thousand, 3},
 		{"Node partitioned, 1,000 queues", "many-queues", pausePartitioned.Name, thousand, 3},
 		{"Node frozen, 1,000 queues", "many-queues", pauseFrozen.Name, thousand, 3},
 		{"Rolling restart, 1,000 queues", "many-queues", pauseRolling.Name, thousand, 3},
 	} {
+		if !isRecorded(f.benchmark) {
+			continue
+		}
 		result := recordedRun(t, f.benchmark).Benchmarks[0]
 		addBar := func(label, row string) (median string) {
 			s, measured := result.findOrAddRow(row).Values[f.metric]

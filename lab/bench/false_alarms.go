@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
+	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
 	"warren/verify/scenario"
@@ -23,37 +25,42 @@ import (
 
 // These events count as false alarms if they occur although nothing has failed.
 const (
-	alarmElections       = "elections"
 	alarmLinksLost       = "links lost between nodes"
 	alarmServersDown     = "nodes marked down by HAProxy"
 	alarmConnectionsLost = "client connections lost"
-	alarmTotal           = "total" // the sum of the other four
+	alarmQueuesDeleted   = "queues deleted"
+)
+
+var (
+	// These metrics are the longest time without a confirm, under the stressors that name them.
+	pauseOverloaded   = Metric{Name: "longest pause, overload", Unit: Seconds}
+	pauseShortFreezes = Metric{Name: "longest pause, 2 s freezes", Unit: Seconds}
+	// elections has no target, because a change of leader harms clients only by the pause that it causes.
+	elections = Metric{Name: "elections", Unit: Times}
 )
 
 // falseAlarms returns the benchmark that counts how often a failure is detected while the machine and the
 // network are merely slow. It compares Warren with a "stock" cluster, which uses the default failure
 // detection of Erlang, RabbitMQ and HAProxy.
 func falseAlarms() Benchmark {
-	var metrics []Metric
-	for _, name := range []string{alarmTotal, alarmElections, alarmLinksLost, alarmServersDown,
-		alarmConnectionsLost} {
-		metrics = append(metrics, Metric{Name: name, Unit: Times})
-	}
 	benchmark := Benchmark{
 		Name: "false-alarms",
 		Description: "Failures detected although nothing has failed. Both clusters are put under the same " +
 			"stress at the same time: full load on all cores, long garbage collections, round trips of 200 ms, and " +
-			"nodes that freeze for 2 s.",
-		Metrics:     metrics,
-		Variants:    []Variant{{Name: "Warren and stock", Measure: watchForAlarms}},
-		Repetitions: 1,
+			"nodes that freeze for 2 s. Their clients include applications with temporary queues.",
+		Variants: []Variant{{Name: "Warren and stock", Measure: watchForAlarms}},
 	}
-	for _, m := range metrics {
-		// For each metric, Warren must have at most as many false alarms as the stock cluster.
+	for _, name := range []string{alarmConnectionsLost, alarmServersDown, alarmLinksLost, alarmQueuesDeleted} {
+		benchmark.Metrics = append(benchmark.Metrics, Metric{Name: name, Unit: Times})
 		benchmark.Targets = append(benchmark.Targets,
-			Target{Row: rowWarren, Metric: m.Name, Against: rowStock, AtMost: 1})
+			Target{Row: rowWarren, Metric: name, Against: rowStock, AtMost: 1})
 	}
-	benchmark.Metrics = append(benchmark.Metrics, repairsMade, lostMessages)
+	for _, m := range []Metric{pauseOverloaded, pauseShortFreezes} {
+		benchmark.Metrics = append(benchmark.Metrics, m)
+		benchmark.Targets = append(benchmark.Targets,
+			Target{Row: rowWarren, Metric: m.Name, Against: rowStock, AtMost: 1, BeyondRange: true})
+	}
+	benchmark.Metrics = append(benchmark.Metrics, elections, repairsMade, lostMessages)
 	benchmark.Targets = append(benchmark.Targets,
 		Target{Row: rowWarren, Metric: repairsMade.Name}, Target{Row: rowStock, Metric: repairsMade.Name})
 	return benchmark
@@ -62,16 +69,18 @@ func falseAlarms() Benchmark {
 // stressor is a condition that slows a cluster down without breaking it.
 type stressor struct {
 	name string
+	// pause is the metric to which the pauses under this stressor count.
+	pause Metric
 	// apply stresses the cluster of each counter until ctx is done, and then cleans up.
 	apply func(ctx context.Context, b *Bench, counters []*alarmCounter) error
 }
 
 // stressors are applied one after the other, each for an equal share of Options.StressDuration.
 var stressors = []stressor{
-	{"full load on all cores", overload},
-	{"long garbage collections", collectGarbage},
-	{"round trips of 200 ms", slowDownNetwork},
-	{"nodes that freeze for 2 s", freeze},
+	{"full load on all cores", pauseOverloaded, overload},
+	{"long garbage collections", pauseOverloaded, collectGarbage},
+	{"round trips of 200 ms", pauseOverloaded, slowDownNetwork},
+	{"nodes that freeze for 2 s", pauseShortFreezes, freeze},
 }
 
 // pauseBetweenStressors gives the effects of one stressor time to appear before the next stressor starts.
@@ -92,6 +101,9 @@ func watchForAlarms(ctx context.Context, b *Bench) error {
 		}
 	}
 	for _, s := range stressors {
+		for _, counter := range counters {
+			counter.recorder.FaultBegins(s.name)
+		}
 		stressCtx, cancel := context.WithTimeout(ctx, b.StressDuration/time.Duration(len(stressors)))
 		err := s.apply(stressCtx, b, counters)
 		cancel()
@@ -102,6 +114,9 @@ func watchForAlarms(ctx context.Context, b *Bench) error {
 			return fmt.Errorf("%s: %w", s.name, err)
 		}
 		_ = wait.Sleep(ctx, pauseBetweenStressors)
+	}
+	for _, counter := range counters {
+		counter.recorder.TrafficStops()
 	}
 	for _, counter := range counters {
 		values, err := counter.count(ctx)
@@ -135,10 +150,12 @@ type alarmCounter struct {
 	target         fault.Target // identifies the queue that env has created
 	recorder       *history.Recorder
 	clients        scenario.RunningTraffic
+	applications   *traffic.Traffic
 	floodQueue     traffic.Queue // the queue that overload floods with messages
 	began          time.Time
 	initialTerms   map[string]float64 // the Raft term of each group at the start
 	initialRepairs fault.Repairs
+	initialDeleted float64 // the number of queues that had been deleted before the start
 }
 
 // start starts a steady flow of messages, and records the start time and the current Raft terms.
@@ -161,10 +178,23 @@ func (counter *alarmCounter) start(ctx context.Context) error {
 		return err
 	}
 	counter.clients = running
+	counter.applications, err = traffic.Start(traffic.Config{
+		Queue: counter.target.Queue, Applications: true, Cluster: counter.cluster, TLS: counter.cluster.TLS(),
+	}, counter.recorder)
+	if err != nil {
+		return err
+	}
 	if err := retry(ctx, running.Ready); err != nil {
 		return err
 	}
+	if err := retry(ctx, counter.checkApplicationsServed); err != nil {
+		return err
+	}
 	counter.began = time.Now()
+	counter.recorder.TrafficStarts()
+	if counter.initialDeleted, err = countDeletedQueues(ctx, counter.cluster); err != nil {
+		return err
+	}
 	if counter.initialRepairs, err = fault.CountRepairs(ctx, counter.cluster); err != nil {
 		return err
 	}
@@ -172,11 +202,24 @@ func (counter *alarmCounter) start(ctx context.Context) error {
 	return err
 }
 
+func (counter *alarmCounter) checkApplicationsServed(context.Context) error {
+	for a, lastServed := range counter.recorder.LastServed() {
+		if lastServed == 0 {
+			return fmt.Errorf("%s has not been served", a.Name)
+		}
+	}
+	return nil
+}
+
 func (counter *alarmCounter) stop(ctx context.Context) error {
 	if counter.clients == nil {
 		return nil
 	}
-	return errors.Join(counter.clients.Close(ctx), counter.env.Clear(ctx, counter.target))
+	var err error
+	if counter.applications != nil {
+		err = counter.applications.Close(ctx)
+	}
+	return errors.Join(err, counter.clients.Close(ctx), counter.env.Clear(ctx, counter.target))
 }
 
 // count returns the number of alarms of each kind since start was called.
@@ -186,9 +229,15 @@ func (counter *alarmCounter) count(ctx context.Context) (map[string]float64, err
 	if err != nil {
 		return nil, err
 	}
-	values := map[string]float64{}
+	deleted, err := countDeletedQueues(ctx, counter.cluster)
+	if err != nil {
+		return nil, err
+	}
+	h := counter.recorder.History()
+	values := longestPauses(h)
+	values[alarmQueuesDeleted] = deleted - counter.initialDeleted
 	for group, term := range terms {
-		values[alarmElections] += term - counter.initialTerms[group]
+		values[elections.Name] += term - counter.initialTerms[group]
 	}
 	for _, node := range counter.cluster.Nodes() {
 		log, err := counter.cluster.Logs(ctx, node.Container, counter.began, now)
@@ -202,10 +251,44 @@ func (counter *alarmCounter) count(ctx context.Context) (map[string]float64, err
 		return nil, err
 	}
 	values[alarmServersDown] = float64(len(serverDownPattern.FindAllString(log, -1)))
-	values[alarmConnectionsLost] = float64(countDisconnected(counter.recorder.History()))
-	values[alarmTotal] = values[alarmElections] + values[alarmLinksLost] + values[alarmServersDown] +
-		values[alarmConnectionsLost]
+	values[alarmConnectionsLost] = float64(countDisconnected(h))
 	return values, nil
+}
+
+// longestPauses returns the longest time without a confirm on any one path, by the name of its metric. The
+// history has a fault for each of the stressors.
+func longestPauses(h history.History) map[string]float64 {
+	values := map[string]float64{}
+	for i, f := range checker.Check(h, nil).Faults {
+		metric := stressors[i].pause.Name
+		for _, pause := range f.Confirms {
+			values[metric] = max(values[metric], pause.Seconds())
+		}
+	}
+	return values
+}
+
+// deletedQueuesPattern matches the number of queues that a node has deleted, in the node's metrics.
+var deletedQueuesPattern = regexp.MustCompile(`(?m)^rabbitmq_queues_deleted_total (\S+)$`)
+
+// countDeletedQueues returns the number of queues that the nodes have deleted since they started.
+func countDeletedQueues(ctx context.Context, c *cluster.Cluster) (total float64, err error) {
+	for _, node := range c.Nodes() {
+		metrics, err := c.Metrics(ctx, node, time.Minute, "/metrics")
+		if err != nil {
+			return 0, err
+		}
+		match := deletedQueuesPattern.FindStringSubmatch(metrics)
+		if match == nil {
+			return 0, fmt.Errorf("the metrics of %s do not count deleted queues", node.Name)
+		}
+		count, err := strconv.ParseFloat(match[1], 64)
+		if err != nil {
+			return 0, fmt.Errorf("parsing the metrics of %s: %w", node.Name, err)
+		}
+		total += count
+	}
+	return total, nil
 }
 
 var (

@@ -135,3 +135,40 @@ func TestDisconnectionsAreCounted(t *testing.T) {
 		{Kind: history.Note, Text: "disconnected"}}}
 	assert.Equal(t, 1, countDisconnected(h))
 }
+
+// Each stressor lasts 10 s. One of two paths pauses for 3 s under the second, and for 2 s under the last.
+func TestPausesAreAttributedToTheirStressors(t *testing.T) {
+	const s = time.Second
+	h := history.History{Paths: []string{"steady", "pausing"}, Traffic: history.Span{To: 40 * s}}
+	for i, stressor := range stressors {
+		h.Faults = append(h.Faults, history.FaultWindow{Fault: stressor.name, Started: time.Duration(i) * 10 * s})
+	}
+	for at := s; at < 40*s; at += s {
+		h.Publishes = append(h.Publishes, history.Publish{Path: "steady", Done: at, Outcome: history.Confirmed})
+		if at != 13*s && at != 14*s && at != 35*s {
+			h.Publishes = append(h.Publishes, history.Publish{Path: "pausing", Done: at, Outcome: history.Confirmed})
+		}
+	}
+	assert.Equal(t, map[string]float64{pauseOverloaded.Name: 3, pauseShortFreezes.Name: 2}, longestPauses(h))
+}
+
+func TestFalseAlarmsCountHarmButNotElections(t *testing.T) {
+	for _, c := range []struct {
+		metric        string
+		warren, stock []float64
+		missed        int
+	}{
+		{elections.Name, []float64{9}, []float64{0}, 0},
+		{alarmQueuesDeleted, []float64{1}, []float64{0}, 1},
+		{pauseShortFreezes.Name, []float64{2.1, 2.3, 2.4}, []float64{2, 2, 2.2}, 0},
+		{pauseShortFreezes.Name, []float64{2.3, 2.3, 2.4}, []float64{2, 2, 2.2}, 1},
+	} {
+		r := Result{targets: falseAlarms().Targets}
+		for i := range c.warren {
+			r.add(Sample{Row: rowWarren, Values: map[string]float64{c.metric: c.warren[i]}})
+			r.add(Sample{Row: rowStock, Values: map[string]float64{c.metric: c.stock[i]}})
+		}
+		r.checkTargets()
+		assert.Len(t, missedTargets(r), c.missed, "%+v", c)
+	}
+}

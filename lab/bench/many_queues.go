@@ -29,15 +29,21 @@ var (
 	// termsPer100Leaders measures how many elections it takes to replace lost leaders. Each election starts a
 	// new Raft term.
 	termsPer100Leaders = Metric{Name: "terms per 100 leaders lost", Unit: Times}
-	baselineCPU        = Metric{Name: "CPU usage without a fault", Unit: Percent}
+	// termsPer100Frozen is the same for the leaders on a frozen node, including any elections when it thaws.
+	termsPer100Frozen = Metric{Name: "terms per 100 leaders frozen", Unit: Times}
+	baselineCPU       = Metric{Name: "CPU usage without a fault", Unit: Percent}
 )
 
 const (
 	// maxFaults is the number of times that each fault is injected at each queue count, unless the user
 	// requests fewer repetitions.
 	maxFaults = 3
-	// maxFaultsOnOneQueue replaces maxFaults for a single queue, whose pauses are short and vary widely.
-	maxFaultsOnOneQueue = 9
+	// maxKills replaces maxFaults for a killed node. The pauses when it comes back are short and vary widely.
+	maxKills = 9
+	// maxTermsPer100Leaders allows 2.5 elections on average for replacing a leader.
+	maxTermsPer100Leaders = 250
+	// publishedQueueCount is the largest number of queues at which every outage has the target maxOutageRatio.
+	publishedQueueCount = 1000
 	// ordinaryQueueCount is the largest number of queues that is measured however busy the machine is.
 	ordinaryQueueCount = 2000
 	// busyCPUPercent is the CPU utilization without a fault below which Warren's settings must fail over clearly
@@ -54,15 +60,15 @@ var ManyQueuesFaults = []string{"leader-killed", "leader-partitioned", "leader-p
 // manyQueues compares the failover times of Warren's settings and stock settings at each queue count.
 func manyQueues(o Options) Benchmark {
 	queueCounts := slices.Compact(slices.Sorted(slices.Values(o.Queues)))
-	warren := failoverVariant{"Warren", topology.DetectFast, queueCounts}
-	stock := failoverVariant{"stock settings", topology.DetectStock, queueCounts}
+	warren := failoverVariant{"Warren", topology.DetectFast, queueCounts, o.Faults}
+	stock := failoverVariant{"stock settings", topology.DetectStock, queueCounts, o.Faults}
 	benchmark := Benchmark{
 		Name: "many-queues",
-		Description: "The longest time without a confirm on any queue, while all queues are active. Each " +
-			"fault is injected up to three times. With a single queue, a node is killed up to nine times, and the " +
-			"other faults are skipped.",
+		Description: "The longest time without a confirm on any queue, while all queues are active. A " +
+			"node is killed up to nine times. The other faults are injected up to three times, and are skipped " +
+			"with a single queue.",
 		Metrics: []Metric{pauseKilled, pauseRejoining, pausePartitioned, pauseFrozen, pauseRolling,
-			leadersLost, termsPer100Leaders, baselineCPU, lostMessages},
+			leadersLost, termsPer100Leaders, termsPer100Frozen, baselineCPU, lostMessages},
 		Variants: []Variant{
 			{Name: variantWarren, Measure: warren.measure}, {Name: variantStock, Measure: stock.measure},
 		},
@@ -75,26 +81,48 @@ func manyQueues(o Options) Benchmark {
 			benchmark.Targets = append(benchmark.Targets,
 				Target{Row: warren.row(n), Metric: m.Name, Against: stock.row(n), AtMost: ratio})
 		}
+		benchmark.Targets = append(benchmark.Targets,
+			Target{Row: warren.row(n), Metric: termsPer100Leaders.Name, AtMost: maxTermsPer100Leaders})
 		if n == 1 {
-			atMost(pauseKilled, 0.5)
-		} else {
+			atMost(pauseKilled, maxOutageRatio)
+			continue
+		}
+		atMost(pauseRejoining, 1.1) // A node that comes back is no outage with either setting.
+		ratio := maxOutageRatio
+		if n > publishedQueueCount {
+			ratio = 1.1
 			benchmark.Targets = append(benchmark.Targets, Target{
 				Row: warren.row(n), Metric: pauseKilled.Name, Against: stock.row(n), AtMost: 0.6,
 				AppliesTo: hasSpareCPU(warren.row(n), stock.row(n)),
 			})
-			// This pause is so short that a tenth of it is less than the variation between runs.
-			benchmark.Targets = append(benchmark.Targets, Target{
-				Row: warren.row(n), Metric: pauseRejoining.Name, Against: stock.row(n), AtMost: 1.1, Margin: 0.1,
-			})
-			for _, m := range []Metric{pauseKilled, pausePartitioned, pauseFrozen, pauseRolling} {
-				atMost(m, 1.1)
-			}
 		}
-		// Replacing a leader may take 2.5 elections on average.
-		benchmark.Targets = append(benchmark.Targets,
-			Target{Row: warren.row(n), Metric: termsPer100Leaders.Name, AtMost: 250})
+		for _, m := range []Metric{pauseKilled, pausePartitioned, pauseFrozen, pauseRolling} {
+			atMost(m, ratio)
+		}
 	}
 	return benchmark
+}
+
+// electionStorm checks that a cluster with more active queues than is comfortable recovers from a frozen
+// node, instead of starting elections faster than its nodes can vote.
+func electionStorm() Benchmark {
+	const n = ordinaryQueueCount
+	warren := failoverVariant{rowWarren, topology.DetectFast, []int{n}, []string{"leader-paused"}}
+	stock := failoverVariant{rowStock, topology.DetectStock, warren.queueCounts, warren.faults}
+	return Benchmark{
+		Name: "election-storm",
+		Description: "A node freezes up to three times while 2,000 queues are active. The table shows the " +
+			"longest time without a confirm on any queue, and the number of elections.",
+		Metrics: []Metric{pauseFrozen, termsPer100Frozen, baselineCPU, lostMessages},
+		Variants: []Variant{
+			{Name: variantWarren, Measure: warren.measure}, {Name: variantStock, Measure: stock.measure},
+		},
+		Targets: []Target{
+			{Row: warren.row(n), Metric: termsPer100Frozen.Name, AtMost: maxTermsPer100Leaders},
+			{Row: warren.row(n), Metric: pauseFrozen.Name, Against: stock.row(n), AtMost: 1, BeyondRange: true},
+		},
+		Repetitions: 1,
+	}
 }
 
 // hasSpareCPU returns a function that reports whether the machine was less than busyCPUPercent busy without a
@@ -115,6 +143,7 @@ type failoverVariant struct {
 	name        string
 	detection   topology.FailureDetection
 	queueCounts []int
+	faults      []string // a subset of ManyQueuesFaults
 }
 
 func (s failoverVariant) row(queues int) string { return fmt.Sprintf("%s, queues: %d", s.name, queues) }
@@ -126,7 +155,7 @@ func (s failoverVariant) measure(ctx context.Context, b *Bench) error {
 	}
 	declared := 0
 	for _, n := range s.queueCounts {
-		run := failoverRun{bench: b, stack: stack, row: s.row(n), workload: traffic.ManyQueues(n)}
+		run := failoverRun{bench: b, stack: stack, row: s.row(n), workload: traffic.ManyQueues(n), faults: s.faults}
 		run.workload.Queue.Name = queuePrefix + "many"
 		b.logf("  %s: declaring queues", run.row)
 		if err := declareQueues(ctx, stack.cluster, run.workload.Queue.Family()[declared:]...); err != nil {
@@ -150,6 +179,7 @@ type failoverRun struct {
 	stack        *scratchStack
 	row          string // the table row for the results
 	workload     traffic.Workload
+	faults       []string
 	pauseWindows []pauseWindow
 }
 
@@ -223,16 +253,15 @@ func (r *failoverRun) injectFaults(ctx context.Context) error {
 	if cpuPercent >= saturatedCPUPercent && r.workload.Queue.Count > ordinaryQueueCount {
 		return errCPUSaturated
 	}
-	repetitions := min(maxFaults, r.bench.Repetitions)
-	if r.workload.Queue.Count == 1 {
-		repetitions = min(maxFaultsOnOneQueue, r.bench.Repetitions)
-	}
-	for i := range repetitions {
+	for i := range min(maxKills, r.bench.Repetitions) {
 		// The load can change from one repetition to the next, and the target for a killed node depends on it.
-		if i > 0 {
+		if i > 0 && i < maxFaults {
 			r.recordCPU(ctx)
 		}
-		for _, name := range r.bench.Faults {
+		for _, name := range r.faults {
+			if i >= maxFaults && name != "leader-killed" {
+				continue
+			}
 			if err := r.measureFault(ctx, name); err != nil {
 				return fmt.Errorf("%s: %w", name, err)
 			}
@@ -249,9 +278,9 @@ func (r *failoverRun) measureFault(ctx context.Context, name string) error {
 	case r.workload.Queue.Count == 1: // The outage benchmarks cover the remaining faults.
 		return nil
 	case name == "leader-partitioned":
-		return r.makeUnreachable(ctx, name, pausePartitioned)
+		return r.partition(ctx)
 	case name == "leader-paused":
-		return r.makeUnreachable(ctx, name, pauseFrozen)
+		return r.freeze(ctx)
 	default:
 		return r.rollingRestart(ctx)
 	}
@@ -259,27 +288,57 @@ func (r *failoverRun) measureFault(ctx context.Context, name string) error {
 
 // kill kills a node, and measures its failure and its return in separate windows.
 func (r *failoverRun) kill(ctx context.Context) error {
+	leaders, err := r.countElections(ctx, termsPer100Leaders, func() error {
+		killedAt, restartedAt, err := r.inject(ctx, "leader-killed")
+		if err != nil {
+			return err
+		}
+		r.pauseWindows = append(r.pauseWindows, pauseWindow{pauseKilled, killedAt, restartedAt},
+			pauseWindow{pauseRejoining, restartedAt, time.Now()})
+		return nil
+	})
+	if err == nil {
+		r.record(leadersLost, leaders)
+	}
+	return err
+}
+
+func (r *failoverRun) freeze(ctx context.Context) error {
+	_, err := r.countElections(ctx, termsPer100Frozen, func() error {
+		return r.makeUnreachable(ctx, "leader-paused", pauseFrozen)
+	})
+	return err
+}
+
+func (r *failoverRun) partition(ctx context.Context) error {
+	if _, err := r.spreadLeaders(ctx); err != nil {
+		return err
+	}
+	return r.makeUnreachable(ctx, "leader-partitioned", pausePartitioned)
+}
+
+// countElections spreads the leaders, calls injectFault, and records the elections per 100 leaders on the
+// fault's node as metric. It returns the number of those leaders.
+func (r *failoverRun) countElections(
+	ctx context.Context, metric Metric, injectFault func() error,
+) (leaders float64, err error) {
 	termsBefore, err := r.spreadLeaders(ctx)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	leaders, err := r.countLeadersOnTarget(ctx)
+	leaders, err = r.countLeadersOnTarget(ctx)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	r.record(leadersLost, leaders)
-	killedAt, restartedAt, err := r.inject(ctx, "leader-killed")
-	if err != nil {
-		return err
+	if err := injectFault(); err != nil {
+		return 0, err
 	}
-	r.pauseWindows = append(r.pauseWindows, pauseWindow{pauseKilled, killedAt, restartedAt},
-		pauseWindow{pauseRejoining, restartedAt, time.Now()})
 	termsAfter, err := r.sumTerms(ctx, "")
 	if err != nil {
-		return err
+		return 0, err
 	}
-	r.record(termsPer100Leaders, 100*(termsAfter-termsBefore)/leaders)
-	return nil
+	r.record(metric, 100*(termsAfter-termsBefore)/leaders)
+	return leaders, nil
 }
 
 // countLeadersOnTarget returns the number of the workload's queues that have their leader on the same node as
@@ -309,9 +368,6 @@ func (r *failoverRun) countLeadersOnTarget(ctx context.Context) (float64, error)
 // makeUnreachable injects a fault that makes a node unreachable without killing it. A single window covers
 // both the fault and the recovery.
 func (r *failoverRun) makeUnreachable(ctx context.Context, name string, metric Metric) error {
-	if _, err := r.spreadLeaders(ctx); err != nil {
-		return err
-	}
 	injectedAt, _, err := r.inject(ctx, name)
 	if err != nil {
 		return err

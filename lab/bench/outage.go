@@ -41,6 +41,10 @@ const (
 	rowGoRabbitMQ              = "go-rabbitmq"
 )
 
+// maxOutageRatio is the longest that an outage may last with Warren's settings, as a fraction of its length
+// with stock settings.
+const maxOutageRatio = 0.5
+
 // outages returns the benchmarks that measure how long confirms and deliveries stop during a fault. The
 // bound of each target is in seconds or, if Against is set, a multiple of that row's median.
 func outages() []Benchmark {
@@ -68,7 +72,11 @@ func outages() []Benchmark {
 	leaderKilled := outageBenchmark("leader-killed", "The leader's node is killed (SIGKILL).",
 		outageTargets(0.3, 0.6)...)
 	leaderKilled.Targets = append(leaderKilled.Targets,
-		Target{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: 0.5})
+		Target{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: maxOutageRatio})
+	frozen := outageBenchmark("leader-paused",
+		"All processes of the leader's node are frozen. Clients that connect directly start on a healthy node.",
+		Target{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: maxOutageRatio})
+	frozen.Variants = slices.DeleteFunc(frozen.Variants, func(v Variant) bool { return v.Name == rowGoRabbitMQ })
 	for _, benchmark := range []*Benchmark{&leaderKilled, &partitioned} {
 		benchmark.Metrics = slices.Concat(benchmark.Metrics, phaseMetrics)
 	}
@@ -84,6 +92,7 @@ func outages() []Benchmark {
 	return []Benchmark{
 		leaderKilled,
 		partitioned,
+		frozen,
 		rolling,
 		balancerKilled,
 	}
@@ -112,12 +121,13 @@ func outageTargets(anyNode, viaBalancer float64) []Target {
 // settings, go-rabbitmq with Warren's settings, and Warren's client with stock settings.
 func outageBenchmark(name, description string, targets ...Target) Benchmark {
 	startNode := onFirstNode
+	if name == "leader-partitioned" || name == "leader-paused" {
+		// With these faults, the outage depends more on the client's node than on the client library.
+		startNode = onFollower
+	}
 	warren := []outageRow{{rowWarren, client{placement: startNode}}}
 	if name == "leader-partitioned" {
-		// With this fault, the outage depends more on the client's node than on the client library.
-		startNode = onFollower
-		warren = []outageRow{{rowWarren, client{placement: startNode}},
-			{rowWarrenOnPartitionedNode, client{placement: onLeader}}}
+		warren = append(warren, outageRow{rowWarrenOnPartitionedNode, client{placement: onLeader}})
 	}
 
 	type opener = func(*Bench, context.Context) (*cluster.Cluster, error)
@@ -174,7 +184,7 @@ func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name stri
 	// hold is how long the fault lasts. Zero selects the default.
 	var hold time.Duration
 	switch name {
-	case "leader-partitioned":
+	case "leader-partitioned", "leader-paused":
 		hold = b.FaultDuration
 	case "load-balancer-killed":
 		f.Inject = env.watchBalancer(f.Inject)

@@ -21,6 +21,9 @@ type Target struct {
 	// Margin is an amount, in the metric's unit, by which Row may always exceed Against, even if that is more
 	// than AtMost allows.
 	Margin float64
+	// BeyondRange compares the smallest value of Row with the largest value of Against, instead of their
+	// medians. It suits values that should be equal, of which either median is as likely to be the larger.
+	BeyondRange bool
 	// AppliesTo reports whether the target applies to a result. If it is nil, the target always applies.
 	AppliesTo func(Result) bool
 }
@@ -60,8 +63,13 @@ func (t Target) evaluate(r Result) TargetResult {
 	if t.Against != "" {
 		base, ok := r.median(t.Against, t.Metric)
 		measured = measured && ok
-		limit = bound * base
 		boundText = fmt.Sprintf("%g × %s", bound, quoteIfNeeded(t.Against))
+		if t.BeyondRange && measured {
+			value = r.findOrAddRow(t.Row).Values[t.Metric].Min
+			base = r.findOrAddRow(t.Against).Values[t.Metric].Max
+			boundText += ", comparing the best run with the worst"
+		}
+		limit = bound * base
 		if t.Margin != 0 {
 			limit = max(limit, base+t.Margin)
 			boundText += " or " + format(t.Margin, unit) + " more"

@@ -24,6 +24,9 @@ const (
 	// ModuleChannelReserve keeps some of a node's channels for connections that have few. Its argument is
 	// [Cluster.ChannelMax].
 	ModuleChannelReserve = "channel_reserve"
+	// ModuleConsumeGuard keeps the Go client from subscribing to a queue without a majority. It takes no
+	// argument.
+	ModuleConsumeGuard = "consume_guard"
 	// ModuleDefaultLimit removes the default delivery limit of quorum queues that have no dead-letter exchange.
 	// It takes no argument.
 	ModuleDefaultLimit = "default_limit"

@@ -34,6 +34,8 @@ const (
 	FeatureQuickShutdown Feature = "quick shutdown"
 	// FeatureChannelReserve stops a client that leaks channels before it has used up those of its node.
 	FeatureChannelReserve Feature = "channel reserve"
+	// FeatureConsumeGuard keeps the Go client from subscribing to a queue without a majority.
+	FeatureConsumeGuard Feature = "consume guard"
 	// FeatureDefaultLimit keeps quorum queues without a dead-letter exchange from dropping messages that fail.
 	FeatureDefaultLimit Feature = "default delivery limit"
 	// FeatureLetterTracker keeps a change of leader from dropping messages that are being dead-lettered.
@@ -57,6 +59,7 @@ var consequences = map[Feature]string{
 	FeaturePeerAddresses:  "a name server that does not respond can delay the heartbeats between nodes",
 	FeatureQuickShutdown:  "stopping all nodes can take a minute",
 	FeatureChannelReserve: "a client that leaks channels can keep other clients from opening channels",
+	FeatureConsumeGuard:   "Go consumers that subscribe during an outage use up deliveries",
 	FeatureDefaultLimit: "a quorum queue can drop a message that fails more than 20 times, and any operator " +
 		"policies named " + DefaultLimitPolicy + " are no longer kept in line with yours",
 	FeatureLetterTracker: "a message that is dead-lettered to a quorum queue at most once can be lost when " +

@@ -216,10 +216,10 @@ func wantEffectiveSettings(c *topology.Cluster) string {
 		channels = strconv.Itoa(c.ChannelMax())
 	}
 	return fmt.Sprintf(`{%d,%s,{ok,%d},%s,%v,{ok,<<"balanced">>},true,`+
-		`{ok,[{node,<<"%s">>},{delivery_limits,<<"explicit">>}]},`+
+		`{ok,[{node,<<"%s">>},{delivery_limits,<<"explicit">>},{majority,<<"%s">>}]},`+
 		`[<<"%s">>,<<"%s">>],ok,ok,%t,true,%d,%d,%s,{ok,channel_reserve},true,true}`,
 		ticktime, options, c.HeartbeatSeconds, connections, c.MemoryHighWatermark, c.Nodes[0].NodeName(),
-		c.Username, topology.AgentUsername, render.DetectionOf(c).PromptElection,
+		c.Nodes[0].NodeName(), c.Username, topology.AgentUsername, render.DetectionOf(c).PromptElection,
 		cmp.Or(c.WALSize(), topology.DefaultWALSize), c.WALEntries(), channels)
 }
 

@@ -100,6 +100,9 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	if c.ChannelMax() > 0 && selfTest.Check(topology.FeatureChannelReserve) == nil {
 		modules[topology.ModuleChannelReserve] = c.ChannelMax()
 	}
+	if selfTest.Check(topology.FeatureConsumeGuard) == nil {
+		modules[topology.ModuleConsumeGuard] = nil
+	}
 	if c.Series.LimitsDeliveries() && selfTest.Check(topology.FeatureDefaultLimit) == nil {
 		modules[topology.ModuleDefaultLimit] = nil
 	}

@@ -15,28 +15,11 @@
 -define(RESERVE_DIVISOR, 4).
 %% Within the reserve, a connection gets another channel only if there is room for this many connections of its size.
 -define(ROOM_FOR_OTHERS, 16).
-%% How often to check whether RabbitMQ has booted, in milliseconds.
--define(BOOT_INTERVAL, 200).
 
 %% start takes the channel limit that Warren has derived from the node's memory.
 start(Limit) ->
     persistent_term:put(?MODULE, Limit),
-    warren_process:start(?MODULE, fun stay_registered/0).
-
-%% The registry forgets its interceptors when RabbitMQ is stopped with stop_app.
-stay_registered() ->
-    case rabbit:is_running() of
-        true ->
-            Ref = monitor(process, rabbit_registry),
-            ok = register_interceptor(),
-            receive {'DOWN', Ref, _, _, _} -> ok end;
-        false ->
-            ok
-    end,
-    timer:sleep(?BOOT_INTERVAL),
-    stay_registered().
-
-register_interceptor() -> rabbit_registry:register(channel_interceptor, atom_to_binary(?MODULE), ?MODULE).
+    warren_process:start_interceptor(?MODULE).
 
 description() -> [{description, <<"Keeps channels in reserve for connections that have few">>}].
 
@@ -83,7 +66,7 @@ other_channels_of_connection() ->
 self_test(_) ->
     ok = rabbit_core_metrics:channel_created(self(), [{connection, self()}]),
     persistent_term:put(?MODULE, 1000),
-    ok = register_interceptor(),
+    ok = rabbit_registry:register(channel_interceptor, atom_to_binary(?MODULE), ?MODULE),
     {{'channel.open', _}, none} = open_channel(),
     persistent_term:put(?MODULE, -1),
     refused = try open_channel() catch exit:{amqp_error, not_allowed, _, _} -> refused end,

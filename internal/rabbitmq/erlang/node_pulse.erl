@@ -1,6 +1,7 @@
 %% node_pulse sends a health report, called a pulse, to the node's agent several times a second. Each pulse
 %% is one datagram on the loopback interface, and its size does not depend on how much data the node has.
-%% The agent uses the pulses to respond to the load balancers' checks.
+%% The agent uses the pulses to respond to the load balancers' checks. Clients that connect directly find
+%% the same information in the server property "majority", which RabbitMQ sends at the start of a handshake.
 %%
 %% The module also exports node-level metrics for values that RabbitMQ only reports per queue: the number of
 %% Raft elections and the number of stopped replicas.
@@ -39,6 +40,7 @@ loop(#{asked := Asked, socket := Socket, port := Port} = S) ->
             erlang:send_after(?INTERVAL, self(), beat),
             Now = ask(S),
             _ = gen_udp:send(Socket, ?LOOPBACK, Port, text(Now)), % This fails until the agent is listening.
+            _ = try_to(fun() -> announce(majority(Now)) end),
             loop(Now);
         {'DOWN', Asked, process, _, Answer} ->
             loop(learn(Answer, S#{asked := none}));
@@ -92,11 +94,34 @@ runs() ->
     whereis(rabbit_sup) =/= undefined.
 
 text(#{members := Members, draining := Draining}) ->
-    Connected = [node() | nodes()],
-    Present = length([N || N <- Members, lists:member(N, Connected)]),
+    Present = length(present(Members)),
     Lost = lists:join(",", [io_lib:format("\"~ts\"", [S]) || S <- stopped_raft_systems()]),
     io_lib:format("{\"tickSeconds\":~b,\"members\":~b,\"present\":~b,\"draining\":~ts,\"lost\":[~ts]}",
                   [tick_time(), length(Members), Present, Draining, Lost]).
+
+-spec present([node()]) -> [node()].
+present(Members) ->
+    Connected = [node() | nodes()],
+    [N || N <- Members, lists:member(N, Connected)].
+
+%% majority lists the members that this node is connected to, or is "none" if the node cannot serve quorum queues.
+-spec majority(#{members := [node()], _ => _}) -> binary().
+majority(#{members := []}) ->
+    <<>>;
+majority(#{members := Members}) ->
+    Present = lists:sort(present(Members)),
+    case 2 * length(Present) > length(Members) andalso stopped_raft_systems() =:= [] of
+        true -> iolist_to_binary(lists:join(",", lists:map(fun atom_to_binary/1, Present)));
+        false -> <<"none">>
+    end.
+
+%% announce keeps the configured properties. The application controller does not respond while RabbitMQ is stopping, and
+%% must not delay the next pulse.
+-spec announce(binary()) -> term().
+announce(Majority) ->
+    {ok, Properties} = application:get_env(rabbit, server_properties),
+    Wanted = lists:keystore(majority, 1, Properties, {majority, Majority}),
+    Wanted =:= Properties orelse application:set_env(rabbit, server_properties, Wanted, [{timeout, ?INTERVAL div 4}]).
 
 stopped_raft_systems() ->
     [System || runs(), System <- ?SYSTEMS, is_lost(System)].
@@ -157,6 +182,10 @@ self_test(_) ->
     true = prometheus_registry:collector_registeredp(?MODULE),
     #{names := #{wal := _, server_sup := _}} = ra_system:fetch(quorum_queues),
     [] = stopped_raft_systems(),
+    <<"none">> = majority(#{members => [Self, absent@nowhere]}),
+    _ = announce(majority(#{members => [Self]})),
+    {ok, Properties} = application:get_env(rabbit, server_properties),
+    Self = binary_to_atom(proplists:get_value(majority, Properties)),
     [_ | _] = elections(),
     0 = stopped_replicas(),
     [_, _, _] = metrics().

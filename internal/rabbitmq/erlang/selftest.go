@@ -41,7 +41,9 @@ func testedModules() []testedModule {
 		{resident[topology.ModulePromptElection], []topology.Feature{topology.FeaturePromptElection}},
 		{resident[topology.ModulePeerAddresses], []topology.Feature{topology.FeaturePeerAddresses}},
 		{resident[topology.ModuleQuickShutdown], []topology.Feature{topology.FeatureQuickShutdown}},
+		{processModule(), []topology.Feature{topology.FeatureChannelReserve, topology.FeatureConsumeGuard}},
 		{resident[topology.ModuleChannelReserve], []topology.Feature{topology.FeatureChannelReserve}},
+		{resident[topology.ModuleConsumeGuard], []topology.Feature{topology.FeatureConsumeGuard}},
 		{resident[topology.ModuleDefaultLimit], []topology.Feature{topology.FeatureDefaultLimit}},
 		{resident[topology.ModuleLetterTracker], []topology.Feature{topology.FeatureLetterTracker}},
 		{resident[topology.ModuleTempQueues], []topology.Feature{topology.FeatureTempQueues}},
@@ -55,7 +57,7 @@ func testedModules() []testedModule {
 func Version() string {
 	hash := crc32.NewIEEE()
 	fmt.Fprint(hash, module{source: loader}.checksum(), module{source: selfTestSource}.checksum(),
-		processModule().checksum(), redirectModule().checksum())
+		redirectModule().checksum())
 	for _, m := range testedModules() {
 		fmt.Fprint(hash, m.checksum())
 	}
@@ -74,7 +76,7 @@ func SelfTest(ctx context.Context, evaluate Evaluator, series topology.Series) (
 		return m.features[0] == topology.FeatureBackup && !series.HasBackups()
 	})
 	call := Call{module: module{"warren_self_test", selfTestSource}, function: "run"}
-	call.dependencies = []module{processModule(), redirectModule()}
+	call.dependencies = []module{redirectModule()}
 	var names []string
 	for _, m := range tested {
 		call.dependencies = append(call.dependencies, m.module)

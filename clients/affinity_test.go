@@ -145,7 +145,7 @@ func TestAffinityLeavesANodeThatRefusesAccess(t *testing.T) {
 	require.Eventually(t, func() bool { return calls.Load() > callsBefore+2 }, 30*time.Second, time.Millisecond,
 		"the producer must keep looking up the preferred node, without moving to it")
 	require.NoError(t, p.Publish(testContext(t, time.Minute), Message{}))
-	require.Equal(t, 1, preferred.connections())
+	require.EqualValues(t, 1, preferred.logins.Load())
 }
 
 // Before it switches to the new connection, the producer waits for the messages in flight and sends no new

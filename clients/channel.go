@@ -20,18 +20,12 @@ const closeTimeout = 3 * time.Second
 type channelOpener struct {
 	connector      *connector
 	state          *stateTracker
-	silenceTimeout time.Duration     // how long the broker can be silent before the connection may be closed
-	backoff        backoff           // the delay after the broker refuses or closes a channel
-	isFatal        func(error) bool  // reports whether an error should stop the retries
-	classify       func(error) error // wraps broker exceptions in this package's errors
-	// handsOver is true if the prepare function is responsible for closing the channel, even if it fails.
-	handsOver bool
+	silenceTimeout time.Duration // how long the broker can be silent before the connection may be closed
+	backoff        backoff       // the delay after the broker refuses or closes a channel
 
-	failures   int               // consecutive channels that failed
-	timeouts   int               // attempts that have timed out since a channel was last opened
-	slowSetup  transport.Latency // the latest setup that took longer than the configured timeout
-	disruptive bool              // whether one of those failures may have closed a shared connection
-	openedAt   time.Time         // when the current channel was opened
+	failures   int       // consecutive channels that failed
+	disruptive bool      // whether one of those failures may have closed a shared connection
+	openedAt   time.Time // when the current channel was opened
 }
 
 // newChannelOpener returns an opener with its own state tracker and default settings.
@@ -41,13 +35,12 @@ func newChannelOpener(connector *connector, cfg *connectionConfig) *channelOpene
 		state:          newStateTracker(cfg),
 		silenceTimeout: defaultConfirmTimeout,
 		backoff:        cfg.reconnect,
-		isFatal:        func(error) bool { return false },
-		classify:       channelError,
 	}
 }
 
 // connect opens a channel on the current connection and initializes it with prepare. It retries until it
-// succeeds, ctx is done, or an error is fatal. The backoff state is preserved between calls.
+// succeeds, ctx is done, or the login is refused. The backoff state is preserved between calls. The caller
+// must call markConnected when the channel is ready for use.
 func (o *channelOpener) connect(
 	ctx context.Context, prepare func(context.Context, *transport.Channel) error,
 ) (*transport.Channel, error) {
@@ -56,10 +49,10 @@ func (o *channelOpener) connect(
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
+		if refused {
+			return nil, err
+		}
 		if err != nil {
-			if refused || o.isFatal(err) {
-				return nil, err
-			}
 			continue
 		}
 		if o.failures > 0 {
@@ -67,8 +60,11 @@ func (o *channelOpener) connect(
 			if o.disruptive {
 				delay = o.backoff.equalJitter(o.failures - 1)
 			}
-			if err := sleep(ctx, delay); err != nil {
-				return nil, err
+			select {
+			case <-time.After(delay):
+			case <-conn.Done():
+			case <-ctx.Done():
+				return nil, ctx.Err()
 			}
 		}
 		o.state.set(Connecting, conn.Endpoint.String(), nil)
@@ -80,26 +76,26 @@ func (o *channelOpener) connect(
 		endedBeforeOpen := conn.IsDone()
 		ch, err := o.open(ctx, conn, prepare)
 		if ctx.Err() != nil {
-			if ch != nil && !o.handsOver {
+			if ch != nil {
 				o.connector.closeChannel(ctx, ch)
 			}
 			return nil, ctx.Err()
 		}
 		if err == nil {
-			o.openedAt = time.Now()
-			o.state.set(Connected, conn.Endpoint.String(), nil)
 			return ch, nil
 		}
 		o.state.set(Disconnected, conn.Endpoint.String(), err)
 		// If a new login may help, retry at once on a new connection.
-		if o.connector.relogin(conn, err) {
-			continue
+		if !o.connector.relogin(conn, err) {
+			o.countFailure(conn, !endedBeforeOpen)
 		}
-		if o.isFatal(err) {
-			return nil, err
-		}
-		o.countFailure(conn, !endedBeforeOpen)
 	}
+}
+
+// markConnected records that a channel on conn is ready for use.
+func (o *channelOpener) markConnected(conn *transport.Conn) {
+	o.openedAt = time.Now()
+	o.state.set(Connected, conn.Endpoint.String(), nil)
 }
 
 // markBlocked records that the broker has blocked the connection.
@@ -126,13 +122,6 @@ func (o *channelOpener) countFailure(conn *transport.Conn, callPending bool) {
 	}
 }
 
-// resetFailures resets the backoff after a channel has worked.
-func (o *channelOpener) resetFailures() {
-	o.failures = 0
-	o.timeouts = 0
-	o.disruptive = false
-}
-
 // open makes a single attempt to open and prepare a channel.
 func (o *channelOpener) open(
 	ctx context.Context, conn *transport.Conn, prepare func(context.Context, *transport.Channel) error,
@@ -143,54 +132,33 @@ func (o *channelOpener) open(
 	}
 	defer release()
 	began := time.Now()
-	openCtx, cancelOpen := transport.WithTimeout(ctx, o.timeout(conn))
-	defer cancelOpen()
-	ch, err := conn.Open(openCtx, o.silenceTimeout)
+	ctx, cancel := transport.WithTimeout(ctx, transport.Patience)
+	defer cancel()
+	ch, err := conn.Open(ctx, o.silenceTimeout)
 	if err != nil {
-		return nil, o.recordSetupError(conn, err)
+		return nil, fmt.Errorf("setting up a channel on %s: %w", conn.Endpoint, err)
 	}
-	prepareCtx, cancelPrepare := transport.WithTimeout(ctx, o.timeout(conn))
-	defer cancelPrepare()
-	if err := prepare(prepareCtx, ch); err != nil {
-		if !o.handsOver {
-			o.connector.closeChannel(prepareCtx, ch)
-		}
-		return nil, o.recordSetupError(conn, o.classify(err))
+	if err := prepare(ctx, ch); err != nil {
+		o.connector.closeChannel(ctx, ch)
+		return nil, fmt.Errorf("setting up a channel on %s: %w", conn.Endpoint, err)
 	}
-	o.timeouts = 0
 	ch.OpenDuration = time.Since(began)
-	if ch.OpenDuration > o.connector.cfg.connectTimeout {
-		o.slowSetup.Record(ch.OpenDuration)
-	}
 	return ch, nil
 }
 
-// timeout returns the timeout for one step of setting up a channel on conn. Unlike the backoff, it keeps
-// growing across connections, because a timeout usually ends the connection.
-func (o *channelOpener) timeout(conn *transport.Conn) time.Duration {
-	timeout := o.connector.scaleTimeout(o.connector.cfg.connectTimeout, o.timeouts)
-	return conn.Latency.Extend(o.slowSetup.Extend(timeout))
-}
-
-// recordSetupError counts err if it is a timeout, and returns it with the endpoint added.
-func (o *channelOpener) recordSetupError(conn *transport.Conn, err error) error {
-	if isTimeout(err) {
-		o.timeouts++
-	}
-	return fmt.Errorf("setting up a channel on %s: %w", conn.Endpoint, err)
-}
-
 // recordLoss records that a channel on conn has to be replaced because of cause. wasHealthy reports whether
-// the channel did useful work, and callPending reports whether a call was still waiting for a response.
-func (o *channelOpener) recordLoss(conn *transport.Conn, cause error, wasHealthy, callPending bool) {
+// the channel did useful work, and callPending reports whether a call was still waiting for a response. It
+// reports whether the connection was closed in order to log in again.
+func (o *channelOpener) recordLoss(conn *transport.Conn, cause error, wasHealthy, callPending bool) bool {
 	loggedInAgain := o.connector.relogin(conn, cause)
 	wasStable := !callPending && time.Since(o.openedAt) > stableAfter
 	if loggedInAgain || wasHealthy || wasStable {
-		o.resetFailures()
+		o.failures, o.disruptive = 0, false
 	} else {
 		o.countFailure(conn, callPending)
 	}
-	o.state.set(Disconnected, conn.Endpoint.String(), o.classify(cause))
+	o.state.set(Disconnected, conn.Endpoint.String(), cause)
+	return loggedInAgain
 }
 
 // enableConfirms puts a new channel into confirm mode.

@@ -15,9 +15,9 @@ import (
 // with [NewProducer]. RabbitMQ handles each connection in a single process, which can use at most one CPU
 // core.
 //
-// If the broker stops responding to one producer, consumer or requester, the connection stays open as long
-// as the others still receive responses, or while the broker has blocked the connection. Otherwise the
-// connection is replaced for all of them. Consumers still finish the messages that they hold on it.
+// If the broker stops responding to one producer or requester, the connection stays open as long as the
+// others still receive responses, or while the broker has blocked the connection. A connection that has a
+// consumer is only replaced if another node is better, or when a timeout has grown to a minute.
 //
 // The Client's own methods, such as [Client.DeclareQueue], retry until their context is done, so pass a
 // context with a deadline.

@@ -401,19 +401,18 @@ func TestMoreUsersThanChannels(t *testing.T) {
 	require.Equal(t, connections, b.connections(), "waiting users must not cause a reconnect")
 }
 
-// An idle consumer checks its queue with basic.get (a probe). Here the probe makes the broker close the
-// shared connection while a producer's message is unconfirmed. The producer must republish the message
-// rather than fail it as the cause of the exception.
+// A consumer makes the broker close the shared connection while a producer's message is unconfirmed. The
+// producer must republish the message rather than fail it as the cause of the exception.
 func TestConnectionExceptionCausedByAnotherUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, tag uint64, _ published) {
 			time.AfterFunc(200*time.Millisecond, func() { c.ack(tag) })
 		})
-		b.afterSubscribe = func(*fakeChannel) {}
-		b.onGet = func(c *fakeChannel) bool {
-			c.closeConnection(540, "NOT_IMPLEMENTED - basic.get not supported by stream queues queue 's'")
-			return false
+		b.afterSubscribe = func(c *fakeChannel) {
+			if c.connNumber == 1 {
+				time.AfterFunc(time.Second, func() { c.closeConnection(540, "NOT_IMPLEMENTED") })
+			}
 		}
 		c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 		consumer, err := c.NewConsumer("s", succeed)
@@ -422,8 +421,7 @@ func TestConnectionExceptionCausedByAnotherUser(t *testing.T) {
 		runErr := make(chan error, 1)
 		go func() { runErr <- consumer.Run(ctx) }()
 		p := newSharedProducer(t, c)
-		// The consumer probes after 1 s, and a confirm takes 200 ms, so a message that is published after 900 ms
-		// is unconfirmed during the probe.
+		// A confirm takes 200 ms, so this message is unconfirmed when the connection is closed.
 		time.Sleep(900 * time.Millisecond)
 		require.NoError(t, p.Publish(t.Context(), Message{}))
 		require.Len(t, b.received(), 2, "the message must have been published twice")
@@ -498,20 +496,13 @@ func TestOnlyUserGivesUp(t *testing.T) {
 	}
 }
 
-// All users of a blocked connection wait until it is unblocked. That includes an idle consumer whose probes
-// get no response, and a producer that is created while the connection is blocked.
-func TestUsersWaitForABlockedConnection(t *testing.T) {
-	for name, blockDuringProbe := range map[string]bool{"before a probe": false, "during a probe": true} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { testBlockedConnection(t, blockDuringProbe) })
-		})
-	}
-}
+// All users of a blocked connection wait until it is unblocked. That includes a producer that is created
+// while the connection is blocked.
+func TestUsersWaitForABlockedConnection(t *testing.T) { synctest.Test(t, testBlockedConnection) }
 
 // testBlockedConnection blocks a shared connection for one minute, and checks that its users neither
-// reconnect nor resubscribe. The block starts when the broker receives the consumer's first probe if
-// blockDuringProbe is true, and when it receives a message otherwise.
-func testBlockedConnection(t *testing.T, blockDuringProbe bool) {
+// reconnect nor resubscribe.
+func testBlockedConnection(t *testing.T) {
 	var blocked atomic.Bool
 	block := func(c *fakeChannel) {
 		if blocked.CompareAndSwap(false, true) {
@@ -527,22 +518,15 @@ func testBlockedConnection(t *testing.T, blockDuringProbe bool) {
 	})
 	var subscriptions atomic.Int32
 	b.afterSubscribe = func(*fakeChannel) { subscriptions.Add(1) }
-	b.onGet = func(c *fakeChannel) bool {
-		if blockDuringProbe {
-			block(c)
-		}
-		return true
-	}
 	c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 	consumer, err := c.NewConsumer("q", succeed)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	runErr := make(chan error, 1)
 	go func() { runErr <- consumer.Run(ctx) }()
-	if !blockDuringProbe {
-		_, err := newSharedProducer(t, c).PublishAsync(t.Context(), Message{})
-		require.NoError(t, err)
-	}
+	synctest.Wait()
+	_, err = newSharedProducer(t, c).PublishAsync(t.Context(), Message{})
+	require.NoError(t, err)
 	time.Sleep(10 * time.Second)
 	lateProducer := newSharedProducer(t, c)
 	require.ErrorIs(t, lateProducer.Publish(testContext(t, 10*time.Second), Message{}), ErrBlocked)

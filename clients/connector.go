@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,48 +15,40 @@ import (
 // connector manages a connection for any number of users (producers, consumers and requesters). It connects
 // on first use, and reconnects to the next endpoint when the connection is lost.
 //
-// If the broker stops responding to one user, the connection stays open as long as other users still
-// receive responses, or while the broker has blocked the connection. Otherwise it is replaced for all.
+// [transport.Conn.ReportSilence] decides whether the timeout of one user ends the connection for all.
 type connector struct {
 	dedicated bool // whether the connector belongs to a single producer or consumer
 
 	cfg              connectionConfig
 	endpoints        []transport.Endpoint
-	channelLimit     transport.ChannelLimit
+	transport        transport.Config
 	handshakeLatency transport.Latency // the response time during the latest handshake
 	ctx              context.Context   // cancelled when the connector is closed
 	stop             context.CancelFunc
-	alternativeDials semaphore // see dialAlternative
+	credentials      credentialsSource
 
-	mu              sync.Mutex
-	conn            *transport.Conn   // nil while disconnected
-	dialing         *dialAttempt      // the attempt in progress, or nil
-	next            int               // the index of the endpoint to try next
-	failures        int               // attempts since the last healthy connection
-	silentDials     int               // how many of those attempts timed out during the handshake
-	writeTimeouts   int               // consecutive connections that ended because a write timed out
-	authenticated   bool              // whether a login has ever succeeded
-	refusals        int               // consecutive refused logins
-	refusalErr      error             // the latest refusal; nil once a login has succeeded
-	lastErr         error             // the error from the latest attempt, or nil
-	futileHedges    int               // consecutive attempts in which a parallel dial (a hedge) did not help
-	lastRelogin     time.Time         // when a connection was last closed by relogin
-	refusingNode    string            // the node that the latest relogin tried to leave, if any
-	credentialsCall *credentialsCall  // the call in progress, or nil
-	nodes           map[string]string // the node that each endpoint most recently led to
-	background      sync.WaitGroup    // goroutines that are dialing or closing
+	mu            sync.Mutex
+	conn          *transport.Conn // nil while disconnected
+	dialing       *dialAttempt    // the attempt in progress, or nil
+	race          *dialRace       // nil unless the connector is trying to connect
+	next          int             // the index of the endpoint to try next
+	failures      int             // attempts since the last healthy connection
+	authenticated bool            // whether a login has ever succeeded
+	refusals      int             // consecutive refused logins
+	refusedBy     map[int]bool    // the indexes of the endpoints whose latest response was a refused login
+	refusalErr    error           // the latest refusal; nil once a login has succeeded
+	lastRelogin   time.Time       // when a connection was last closed by relogin
+	refusingNode  string          // the node that the latest relogin tried to leave, if any
+	background    sync.WaitGroup  // goroutines that are dialing or closing
 }
 
 // dialAttempt is a single attempt to connect. All users that need a connection wait for the same attempt.
 type dialAttempt struct {
 	endpoint transport.Endpoint
-	cancel   context.CancelFunc
-	waiters  int           // the number of users that are waiting for this attempt
 	done     chan struct{} // closed when the attempt has finished
 
 	// These fields may be read after done is closed.
-	conn      *transport.Conn
-	err       error
+	dialResult
 	permanent bool // whether retrying is pointless until the configuration changes
 }
 
@@ -66,8 +59,11 @@ func newConnector(uris []string, cfg connectionConfig, dedicated bool) (*connect
 	if err != nil {
 		return nil, err
 	}
-	c := &connector{dedicated: dedicated, cfg: cfg, endpoints: endpoints, nodes: make(map[string]string)}
-	c.alternativeDials = make(semaphore, 1)
+	c := &connector{dedicated: dedicated, cfg: cfg, endpoints: endpoints, refusedBy: make(map[int]bool)}
+	c.transport = transport.Config{
+		Name: cfg.name, TLS: cfg.tls, Heartbeat: cfg.heartbeat, Shared: !dedicated, Network: cfg.network,
+		Limiter: cfg.dialLimiter, Handshake: &c.handshakeLatency, Channels: new(transport.ChannelLimit),
+	}
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	return c, nil
 }
@@ -75,18 +71,8 @@ func newConnector(uris []string, cfg connectionConfig, dedicated bool) (*connect
 // close closes the connection permanently.
 func (c *connector) close(ctx context.Context) error {
 	c.stop()
-	c.mu.Lock()
-	conn := c.conn
-	c.conn = nil
-	c.mu.Unlock()
-	var err error
-	if conn != nil {
-		if err = conn.Close(ctx); err != nil {
-			err = fmt.Errorf("close the connection to %s: %w", conn.Endpoint, err)
-		}
-	}
-	c.background.Wait()
-	return err
+	defer c.background.Wait()
+	return c.disconnect(ctx)
 }
 
 // connect returns the current connection. If there is none, it makes a single attempt to connect and
@@ -109,215 +95,212 @@ func (c *connector) connect(ctx context.Context, state *stateTracker) (
 		c.dialLocked()
 	}
 	attempt := c.dialing
-	attempt.waiters++
 	c.mu.Unlock()
 
 	state.set(Connecting, attempt.endpoint.String(), nil)
 	select {
 	case <-attempt.done:
 		if attempt.err != nil {
-			state.set(Disconnected, attempt.endpoint.String(), attempt.err)
+			state.set(Disconnected, c.endpoints[attempt.index].String(), attempt.err)
 		}
 		return attempt.conn, attempt.permanent, attempt.err
 	case <-ctx.Done():
-		c.removeWaiter(attempt)
 		return nil, false, ctx.Err()
 	}
 }
 
-// dropConnLocked discards the current connection and closes it in the background. The failure count is
-// reset only if the connection was healthy. Otherwise a connection that opens successfully but fails on the
-// first message would be replaced in a tight loop.
-func (c *connector) dropConnLocked() {
-	if c.conn == nil {
-		return
-	}
-	if c.conn.WasHealthy() {
-		c.failures, c.silentDials = 0, 0
-	}
-	if c.conn.WriteTimedOut() {
-		c.writeTimeouts++
-	} else {
-		c.writeTimeouts = 0
-	}
+// takeConnLocked removes and returns the current connection, which may be nil. The failure count is reset
+// only if the connection was healthy. Otherwise a connection that opens successfully but fails on the first
+// message would be replaced in a tight loop.
+func (c *connector) takeConnLocked() *transport.Conn {
 	conn := c.conn
 	c.conn = nil
-	c.background.Go(func() {
-		conn.AwaitDrained(c.ctx)
-		_ = conn.Close(c.ctx)
-	})
+	if conn != nil && conn.WasHealthy() {
+		c.failures = 0
+	}
+	return conn
+}
+
+// dropConnLocked discards the current connection and closes it in the background.
+func (c *connector) dropConnLocked() {
+	if conn := c.takeConnLocked(); conn != nil {
+		c.background.Go(func() { _ = conn.Close(c.ctx) })
+	}
 }
 
 // dialLocked starts an attempt to connect to the next endpoint.
 func (c *connector) dialLocked() {
-	ctx, cancel := context.WithCancel(c.ctx)
-	attempt := &dialAttempt{endpoint: c.endpoints[c.next], cancel: cancel, done: make(chan struct{})}
-	c.next = (c.next + 1) % len(c.endpoints)
+	if c.race == nil {
+		c.race = newDialRace(c)
+	}
+	race, index, delay := c.race, c.next, c.delayLocked()
+	attempt := &dialAttempt{endpoint: c.endpoints[index], done: make(chan struct{})}
+	attempt.err = ErrClosed // the outcome if disconnect cancels the attempt
+	c.next = (index + 1) % len(c.endpoints)
 	c.dialing = attempt
-	delay := c.delayLocked()
-	// Only an endpoint that accepts connections can be slow. Other failures count for at most two rounds, so
-	// that a dead host is still skipped quickly after a long outage.
-	timeout := c.dialTimeout(max(c.silentDials, min(c.failures, 2*c.roundSize())))
-	hedgeDelay := c.hedgeDelayLocked(timeout)
 	c.background.Go(func() {
-		defer cancel()
-		err := sleep(ctx, delay)
-		var conn *transport.Conn
-		var hedged, hedgeWon bool
-		if err == nil {
-			c.mu.Lock()
-			c.lastErr = nil // the previous error may no longer apply
-			c.mu.Unlock()
-			conn, hedged, hedgeWon, err = c.dial(ctx, attempt.endpoint, timeout, hedgeDelay)
+		defer close(attempt.done)
+		result := dialResult{index: index, err: ErrClosed}
+		select {
+		case result = <-race.results:
+		case <-race.ctx.Done():
+		case <-time.After(delay):
+			result = race.attempt(index)
 		}
 		c.mu.Lock()
-		c.recordHedgeLocked(hedged, hedgeWon, err)
 		stillWanted := c.dialing == attempt
 		if stillWanted {
-			c.finishLocked(attempt, conn, err)
-			c.lastErr = attempt.err
+			c.finishLocked(attempt, result)
 		}
 		c.mu.Unlock()
-		if !stillWanted && conn != nil {
-			_ = conn.Close(c.ctx)
+		if !stillWanted && result.conn != nil {
+			_ = result.conn.Close(c.ctx)
 		}
-		close(attempt.done)
 	})
 }
 
-// dial makes a single attempt to connect to e. If e is silent for hedgeDelay, dial starts a second,
-// parallel dial (a hedge). hedged reports whether it did, and hedgeWon whether the hedge was the one to
-// connect.
-func (c *connector) dial(ctx context.Context, e transport.Endpoint, timeout, hedgeDelay time.Duration) (
-	conn *transport.Conn, hedged, hedgeWon bool, err error,
-) {
-	// Fetch the credentials before dialing, so that this does not count towards the timeout.
-	if c.cfg.credentials != nil {
-		username, password, err := c.credentials(ctx)
-		if err != nil {
-			return nil, false, false, connectError(e, fmt.Errorf("getting the credentials: %w", err))
-		}
-		e = e.WithCredentials(username, password)
+// endRaceLocked cancels all dials that are in progress.
+func (c *connector) endRaceLocked() {
+	if c.race != nil {
+		c.race.end()
+		c.race = nil
 	}
-	c.mu.Lock()
-	writeTimeout := transport.DefaultWriteTimeout << c.writeTimeouts
-	c.mu.Unlock()
-	conn, hedged, hedgeWon, err = transport.Dial(ctx, e, transport.Config{
-		Name: c.cfg.name, TLS: c.cfg.tls, Heartbeat: c.cfg.heartbeat, Shared: !c.dedicated,
-		Timeout: timeout, HedgeDelay: hedgeDelay, WriteTimeout: writeTimeout,
-		HandshakeLatency: &c.handshakeLatency,
-		Network:          c.cfg.network, Channels: &c.channelLimit, Limiter: c.cfg.dialLimiter,
-	})
+}
+
+// withCredentials returns e with the credentials that the application currently supplies, if any.
+func (c *connector) withCredentials(ctx context.Context, e transport.Endpoint) (transport.Endpoint, error) {
+	if c.cfg.credentials == nil {
+		return e, nil
+	}
+	username, password, err := c.credentials.get(ctx, c.ctx, *c.cfg.credentials)
 	if err != nil {
-		return nil, hedged, hedgeWon, connectError(e, err)
+		return e, connectError(e, fmt.Errorf("getting the credentials: %w", err))
 	}
-	return conn, hedged, hedgeWon, nil
+	return e.WithCredentials(username, password), nil
+}
+
+// dial connects to e, and logs in with the credentials that e contains.
+func (c *connector) dial(ctx context.Context, e transport.Endpoint) (*transport.Conn, error) {
+	ctx, cancel := transport.WithTimeout(ctx, max(transport.Patience, c.cfg.connectTimeout))
+	defer cancel()
+	conn, err := transport.Dial(ctx, e, c.transport)
+	if err != nil {
+		return nil, connectError(e, err)
+	}
+	return conn, nil
+}
+
+// readProperty returns a server property of the node behind e, without logging in.
+func (c *connector) readProperty(ctx context.Context, e transport.Endpoint, name string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.connectTimeout)
+	defer cancel()
+	return transport.ReadProperty(ctx, e, c.transport, name)
+}
+
+// indexOf returns the index of an endpoint.
+func (c *connector) indexOf(e transport.Endpoint) int {
+	return slices.IndexFunc(c.endpoints, func(x transport.Endpoint) bool { return x.String() == e.String() })
+}
+
+// endpointsFrom returns all endpoints, starting offset places after the endpoint of conn.
+func (c *connector) endpointsFrom(conn *transport.Conn, offset int) []transport.Endpoint {
+	first := c.indexOf(conn.Endpoint) + offset
+	return slices.Concat(c.endpoints[first:], c.endpoints[:first])
+}
+
+// move aborts conn, so that its users reconnect to e.
+func (c *connector) move(conn *transport.Conn, e transport.Endpoint, cause error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.conn == conn {
+		c.next = c.indexOf(e)
+		conn.Abort(cause)
+	}
 }
 
 // finishLocked records the outcome of an attempt for the users that are waiting for it.
 //
-// It marks the attempt as a permanent failure if every endpoint in turn has refused the username or virtual
+// It marks the attempt as a permanent failure if every endpoint has refused the username or virtual
 // host, and no login has ever succeeded, because that indicates a configuration error. Retries continue if
 // only some endpoints refuse the login, since those may be nodes with an empty database. They also continue
 // if a login has succeeded before. Until the first successful login, other connection errors include the
 // latest refusal, so that they do not hide it.
-func (c *connector) finishLocked(attempt *dialAttempt, conn *transport.Conn, err error) {
+func (c *connector) finishLocked(attempt *dialAttempt, result dialResult) {
 	c.dialing = nil
 	c.failures++ // reset once the connection has proved healthy
-	attempt.conn = conn
-	attempt.err = err
-	if err == nil {
-		c.conn = conn
+	attempt.dialResult = result
+	if result.err == nil {
+		c.endRaceLocked()
+		c.conn = result.conn
+		c.next = (result.index + 1) % len(c.endpoints)
 		c.authenticated = true
 		c.refusals = 0
 		c.refusalErr = nil
-		c.nodes[conn.Endpoint.String()] = nodeName(conn)
 		return
 	}
-	if isTimeout(err) {
-		c.silentDials++
-	}
-	if !isLoginRefusal(err) {
+	if !isLoginRefusal(result.err) {
 		c.refusals = 0
-		attempt.err = withReason(err, c.refusalErr)
+		if !isTimeout(result.err) { // the response to the login is still to come
+			delete(c.refusedBy, result.index)
+		}
+		attempt.err = withReason(result.err, c.refusalErr)
 		return
 	}
 	// Remember the refusal only if no login has ever succeeded. Otherwise it may come from a node that has
 	// just lost its data.
 	if !c.authenticated {
-		c.refusalErr = err
+		c.refusalErr = result.err
 	}
 	c.refusals++
-	attempt.permanent = !c.authenticated && c.refusals >= len(c.endpoints)
+	c.refusedBy[result.index] = true
+	attempt.permanent = !c.authenticated && len(c.refusedBy) == len(c.endpoints)
 }
 
-// lastError returns the error from the latest attempt to connect, or nil if the attempt did not fail.
-func (c *connector) lastError() error {
+// lastRefusal returns the latest refused login, or nil once a login has succeeded.
+func (c *connector) lastRefusal() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.lastErr
-}
-
-// removeWaiter is called when a user stops waiting for an attempt. It cancels the attempt if no other user
-// is waiting.
-func (c *connector) removeWaiter(attempt *dialAttempt) {
-	c.mu.Lock()
-	attempt.waiters--
-	wasLastWaiter := attempt.waiters == 0 && c.dialing == attempt
-	if wasLastWaiter {
-		c.dialing = nil
-		c.refusals = 0
-	}
-	c.mu.Unlock()
-	if wasLastWaiter {
-		attempt.cancel()
-		<-attempt.done
-	}
+	return c.refusalErr
 }
 
 // closeChannel closes a channel. If ctx is already done, it closes the channel in the background, unless
 // the connector is closed too.
 func (c *connector) closeChannel(ctx context.Context, ch *transport.Channel) {
-	if ctx.Err() == nil || !c.closeLater(ch) {
+	c.mu.Lock()
+	later := ctx.Err() != nil && c.ctx.Err() == nil
+	if later {
+		c.background.Go(func() { _ = ch.Close(c.ctx) })
+	}
+	c.mu.Unlock()
+	if !later {
 		_ = ch.Close(ctx)
 	}
 }
 
-// closeLater closes a channel in the background. If the connector is closed, it does nothing and returns
-// false.
-func (c *connector) closeLater(ch *transport.Channel) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.ctx.Err() != nil {
-		return false
-	}
-	c.background.Go(func() { _ = ch.Close(c.ctx) })
-	return true
-}
-
-// disconnect closes the connection of a dedicated connector. The connector can connect again afterwards.
+// disconnect closes the connection, and cancels any attempt to connect. The connector can connect again
+// afterwards.
 func (c *connector) disconnect(ctx context.Context) error {
 	c.mu.Lock()
-	conn := c.conn
-	c.conn = nil
-	if conn != nil && conn.WasHealthy() {
-		c.failures, c.silentDials = 0, 0
-	}
+	c.endRaceLocked()
+	c.dialing = nil
+	conn := c.takeConnLocked()
 	c.mu.Unlock()
 	if conn == nil {
 		return nil
 	}
-	return conn.Close(ctx)
+	if err := conn.Close(ctx); err != nil {
+		return fmt.Errorf("close the connection to %s: %w", conn.Endpoint, err)
+	}
+	return nil
 }
 
 // adopt makes conn the current connection and closes the previous connection.
 func (c *connector) adopt(conn *transport.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if old := c.conn; old != nil {
-		c.background.Go(func() { _ = old.Close(c.ctx) })
-	}
+	c.dropConnLocked()
 	c.conn = conn
+	c.next = (c.indexOf(conn.Endpoint) + 1) % len(c.endpoints)
 }
 
 // roundSize returns the number of attempts in a round: one per endpoint, but at least three, because an
@@ -335,16 +318,6 @@ func (c *connector) scaleTimeout(timeout time.Duration, timeouts int) time.Durat
 	}
 	const overflowLimit = math.MaxInt64 / 16 // callers multiply the result
 	return backoff{base: 5 * timeout, ceiling: overflowLimit}.bound(rounds - 2)
-}
-
-// plainTimeout is how long amqp091-go allows for a whole handshake by default.
-const plainTimeout = 30 * time.Second
-
-// dialTimeout returns the timeout for each response during a handshake, after the given number of failures.
-// It has an upper limit, because there are no heartbeats yet that would reveal a frozen node.
-func (c *connector) dialTimeout(failures int) time.Duration {
-	timeout := c.handshakeLatency.Extend(c.scaleTimeout(c.cfg.connectTimeout, failures))
-	return min(timeout, max(plainTimeout, 5*c.cfg.connectTimeout))
 }
 
 // isTimeout reports whether err was caused by one of the library's own timeouts.
@@ -373,80 +346,9 @@ func (c *connector) delayLocked() time.Duration {
 	return reconnectBackoff.fullJitter(c.failures - len(c.endpoints))
 }
 
-// hedgeDelayLocked returns how long to wait before starting a second, parallel attempt (a hedge), or 0 to
-// disable hedging. The delay doubles each time a hedge does not help, because the broker is then slow, and
-// extra attempts would make it slower.
-func (c *connector) hedgeDelayLocked(timeout time.Duration) time.Duration {
-	delay := c.cfg.hedgeDelay << min(c.futileHedges, 16)
-	if delay >= timeout {
-		return 0
-	}
-	return delay
-}
-
-// recordHedgeLocked updates the count of consecutive hedges that did not help.
-func (c *connector) recordHedgeLocked(hedged, hedgeWon bool, err error) {
-	switch {
-	case hedged && !hedgeWon:
-		c.futileHedges++
-	case err == nil:
-		c.futileHedges = 0
-	}
-}
-
 // reloginInterval is the minimum time between two reconnects that are caused by refused operations. It
 // limits the load from an application that is missing a permission, or keeps returning an expired token.
 const reloginInterval = time.Minute
-
-// credentialsTimeout is the timeout for the application's credentials function, which may need to query a
-// secret store.
-const credentialsTimeout = 10 * time.Second
-
-// credentialsRetryDelay is how long to wait before calling the credentials function again if the previous
-// call has not returned. That call may be waiting for a server that no longer exists.
-const credentialsRetryDelay = time.Minute
-
-// credentialsCall is a single call to the application's credentials function.
-type credentialsCall struct {
-	startedAt          time.Time
-	done               chan struct{} // closed when the fields below have been set
-	username, password string
-	err                error
-}
-
-// credentials gets the username and password from the application. The application's function may ignore
-// its context, so only one call runs at a time, and later attempts wait for the result of the same call.
-func (c *connector) credentials(ctx context.Context) (username, password string, err error) {
-	c.mu.Lock()
-	call := c.credentialsCall
-	if call == nil || time.Since(call.startedAt) > credentialsRetryDelay {
-		call = &credentialsCall{startedAt: time.Now(), done: make(chan struct{})}
-		c.credentialsCall = call
-		go c.fetchCredentials(call)
-	}
-	c.mu.Unlock()
-	ctx, cancel := transport.WithTimeout(ctx, credentialsTimeout)
-	defer cancel()
-	select {
-	case <-call.done:
-		return call.username, call.password, call.err
-	case <-ctx.Done():
-		return "", "", fmt.Errorf("the credentials function did not return: %w", context.Cause(ctx))
-	}
-}
-
-// fetchCredentials calls the application's credentials function and stores the result in call.
-func (c *connector) fetchCredentials(call *credentialsCall) {
-	ctx, cancel := context.WithTimeout(c.ctx, credentialsTimeout)
-	defer cancel()
-	call.username, call.password, call.err = (*c.cfg.credentials)(ctx)
-	c.mu.Lock()
-	if c.credentialsCall == call {
-		c.credentialsCall = nil
-	}
-	c.mu.Unlock()
-	close(call.done)
-}
 
 // relogin closes the connection if refusalErr shows that a new login may help. It reports whether the caller
 // should retry the refused operation on a new connection. In two cases, RabbitMQ keeps a connection open but
@@ -476,10 +378,6 @@ func (c *connector) relogin(conn *transport.Conn, refusalErr error) bool {
 	c.refusingNode = ""
 	if !canRenewToken {
 		c.refusingNode = nodeName(conn)
-		// After a move to the preferred node (see WithAffinity), the next endpoint can be the current one.
-		if c.endpoints[c.next].String() == conn.Endpoint.String() {
-			c.next = (c.next + 1) % len(c.endpoints)
-		}
 	}
 	c.dropConnLocked()
 	return true
@@ -491,4 +389,54 @@ func (c *connector) recentlyLeft(node string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return node == c.refusingNode && time.Since(c.lastRelogin) < reloginInterval
+}
+
+const (
+	// maxDialsPerSearch is the maximum number of connections that are opened through a single endpoint to
+	// reach a specific node. If all nodes are equally busy, a least-connections load balancer routes one
+	// connection to each node.
+	maxDialsPerSearch = 4
+	// maxWrongNodeConns is the maximum number of connections that dialNode keeps open after they have reached
+	// the wrong node. If it closed them at once, a least-connections load balancer would choose the same wrong
+	// node every time. A higher limit would burden a cluster that has many clients.
+	maxWrongNodeConns = 2
+)
+
+// dialNode connects to the named node. If there are several endpoints, it tries those that greet it with that
+// name. A single endpoint is tried several times, because it may be a load balancer.
+func (c *connector) dialNode(ctx context.Context, node string) (*transport.Conn, error) {
+	var wrongNodeConns []*transport.Conn
+	defer func() {
+		for _, conn := range wrongNodeConns {
+			_ = conn.Close(ctx)
+		}
+	}()
+	endpoints := c.endpoints
+	if len(endpoints) == 1 {
+		endpoints = slices.Repeat(endpoints, maxDialsPerSearch)
+	}
+	for _, e := range endpoints {
+		if len(c.endpoints) > 1 {
+			if name, _ := c.readProperty(ctx, e, nodeProperty); name != node {
+				continue
+			}
+		}
+		e, err := c.withCredentials(ctx, e)
+		if err != nil {
+			return nil, err
+		}
+		conn, err := c.dial(ctx, e)
+		if err != nil {
+			continue
+		}
+		if nodeName(conn) == node {
+			return conn, nil
+		}
+		wrongNodeConns = append(wrongNodeConns, conn)
+		if len(wrongNodeConns) > maxWrongNodeConns {
+			_ = wrongNodeConns[0].Close(ctx)
+			wrongNodeConns = wrongNodeConns[1:]
+		}
+	}
+	return nil, fmt.Errorf("%d attempts to connect to %s failed or led to other nodes", len(endpoints), node)
 }

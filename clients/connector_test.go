@@ -37,9 +37,11 @@ func TestAllEndpointsMustRefuse(t *testing.T) {
 	networkErr := errors.New("connection refused")
 	// givesUpAfter records an attempt to connect that failed with err, and reports whether the connector
 	// considers further attempts pointless.
+	attempts := 0
 	givesUpAfter := func(err error) bool {
 		d := new(dialAttempt)
-		c.finishLocked(d, nil, err)
+		c.finishLocked(d, dialResult{index: attempts % 2, err: err})
+		attempts++
 		return d.permanent
 	}
 	// The attempts alternate between the two endpoints, so here only one of the two refuses the login.
@@ -61,9 +63,9 @@ func TestRefusalIsRemembered(t *testing.T) {
 	c, err := newConnector([]string{"amqp://a", "amqp://b"}, connectionConfig{}, false)
 	require.NoError(t, err)
 	networkErr := errors.New("connection refused")
-	c.finishLocked(new(dialAttempt), nil, ErrAuthentication)
+	c.finishLocked(new(dialAttempt), dialResult{err: ErrAuthentication})
 	d := new(dialAttempt)
-	c.finishLocked(d, nil, networkErr)
+	c.finishLocked(d, dialResult{index: 1, err: networkErr})
 	require.ErrorIs(t, d.err, networkErr)
 	require.ErrorIs(t, d.err, ErrAuthentication)
 	require.False(t, d.permanent)

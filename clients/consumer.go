@@ -1,12 +1,17 @@
 package clients
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
 
 	"warren/clients/internal/transport"
 )
@@ -46,37 +51,22 @@ type Consumer struct {
 	offsets  *streamOffsets // nil unless the queue is a stream
 	counters consumerCounters
 	running  atomic.Bool // whether Run is running
-	// acksLost counts the handled messages that could not be acknowledged, for stopHandlers. Unlike
-	// counters.acksLost, which Stats reports, it leaves out requeued messages.
-	acksLost atomic.Int64
-
-	// The remaining fields belong to the checks of whether the queue is still available. An idle consumer
-	// makes such a check (a probe) by sending basic.get. See probe.go.
-	//
-	// probeRefused is true if the queue does not support basic.get.
-	probeRefused   atomic.Bool
-	passiveRefused atomic.Bool  // the user may not declare the queue, even passively
-	streamStalls   atomic.Int32 // consecutive subscriptions to a growing stream without a delivery
-	probeTimeouts  atomic.Int32 // consecutive probes that timed out
-	// subscribePending is true if the last basic.consume was lost with its connection, so the queue may still
-	// apply it.
-	subscribePending atomic.Bool
-	// queueLatency is the latest subscription.queueLatency of any subscription, including retired ones.
-	queueLatency transport.Latency
+	// streamStalls counts consecutive subscriptions to a growing stream without a delivery.
+	streamStalls atomic.Int32
 }
 
 // consumerRun is the state that the subscriptions of one call to Consumer.Run share.
 type consumerRun struct {
-	ctx           context.Context // done when Run shuts down
-	pool          *handlerPool
-	subscriptions sync.WaitGroup // the goroutines that serve subscriptions
-	unanswered    atomic.Int32   // the basic.consume calls that are waiting for a response
-	probed        atomic.Int32   // how many of those calls follow a successful probe
-	hasSubscribed atomic.Bool    // whether any basic.consume has succeeded
-
-	mu       sync.Mutex
-	turns    map[string]chan struct{} // a semaphore for each node; see awaitTurn
-	closeErr error                    // why subscriptions could not be closed during the shutdown
+	ctx        context.Context // done when Run shuts down
+	pool       *handlerPool
+	watchers   sync.WaitGroup  // the goroutines that run a nodeWatch
+	subscribed *transport.Conn // the connection of the latest subscription that the broker accepted
+	// lastHealthy is the most recent subscription that received a message, or lasted longer than
+	// redeliveryDelay.
+	lastHealthy atomic.Pointer[subscription]
+	// acksLost counts the handled messages that could not be acknowledged on lastHealthy or during the shutdown.
+	// The messages of earlier subscriptions have already been redelivered.
+	acksLost atomic.Int64
 }
 
 // NewConsumer creates a consumer for the given queue, with a dedicated connection. The endpoints are used
@@ -97,10 +87,7 @@ func NewConsumer(endpoints []string, queue string, h Handler, opts ...ConsumerOp
 // Passing a connection [Option] other than [WithLogger] or [WithStateChange] is an error.
 func (c *Client) NewConsumer(queue string, h Handler, opts ...ConsumerOption) (*Consumer, error) {
 	cfg, err := newConsumerConfig(c.connector.cfg, opts)
-	if err != nil {
-		return nil, fmt.Errorf("new consumer: %w", err)
-	}
-	if err := cfg.checkSameConnection(c.connector.cfg); err != nil {
+	if err = errors.Join(err, cfg.checkSameConnection(c.connector.cfg)); err != nil {
 		return nil, fmt.Errorf("new consumer: %w", err)
 	}
 	return newConsumer(c.connector, cfg, queue, h)
@@ -118,12 +105,6 @@ func newConsumer(connector *connector, cfg consumerConfig, queue string, h Handl
 		opener: newChannelOpener(connector, &cfg.connectionConfig), failures: newFailureCounts(),
 	}
 	c.opener.backoff = backoff{base: 100 * time.Millisecond, ceiling: 5 * time.Second}
-	c.opener.handsOver = true
-	if cfg.requireQueue {
-		c.opener.isFatal = func(err error) bool {
-			return errors.Is(err, ErrQueueNotFound) || errors.Is(err, ErrAccessRefused)
-		}
-	}
 	if cfg.dedupWindow > 0 {
 		c.dedup = newDedup(cfg.dedupWindow)
 	}
@@ -158,48 +139,172 @@ func (c *Consumer) Run(ctx context.Context) error {
 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	run := &consumerRun{
-		ctx: ctx, pool: startHandlerPool(ctx, c.cfg.concurrency, c.process),
-		turns: make(map[string]chan struct{}),
+	run := &consumerRun{ctx: ctx, pool: startHandlerPool(ctx, c.cfg.concurrency, c.process)}
+	consumeErr := make(chan error, 1)
+	go func() {
+		defer stop()
+		consumeErr <- c.consume(run)
+	}()
+	<-ctx.Done()
+	err := run.pool.stop(c.cfg.shutdownTimeout)
+	if lost := run.acksLost.Load(); lost > 0 && c.offsets == nil { // a stream redelivers nothing
+		err = errors.Join(err, fmt.Errorf("the connection was lost, so the queue may redeliver handled messages "+
+			"(unacknowledged: %d)", lost))
 	}
-	var last *subscription // the most recent subscription
-	// lastHealthy is the most recent subscription that received a message, had a successful probe, or lasted
-	// longer than redeliveryDelay.
-	var lastHealthy *subscription
+	if err != nil {
+		err = fmt.Errorf("shut down the consumer of %s: %w", c.queue, err)
+	}
+	err = errors.Join(<-consumeErr, err)
+	run.watchers.Wait()
+	if c.opener.connector.dedicated {
+		// Closing the channel has already shown whether the acknowledgements arrived.
+		_ = c.opener.connector.disconnect(context.Background())
+	}
+	return err
+}
+
+// consume serves one subscription after another, until Run shuts down or retrying cannot help.
+func (c *Consumer) consume(run *consumerRun) error {
+	var watched *transport.Conn
 	for {
-		var sub *subscription
-		ch, err := c.opener.connect(ctx, func(attemptCtx context.Context, ch *transport.Channel) (err error) {
-			sub, err = c.startSubscription(attemptCtx, run, ch)
-			if sub != nil && sub.healthy.Load() { // a probe can fetch a message although the attempt fails
-				lastHealthy = sub
-			}
-			return err
-		})
-		if ctx.Err() != nil {
-			return c.shutDown(run, lastHealthy)
+		ch, err := c.opener.connect(run.ctx, c.setPrefetch)
+		if err != nil && run.ctx.Err() != nil {
+			return nil
 		}
 		if err != nil {
-			stop()
-			return errors.Join(fmt.Errorf("consume %s: %w", c.queue, err), c.shutDown(run, lastHealthy))
+			return fmt.Errorf("consume %s: %w", c.queue, err)
 		}
-		if last != nil && last.Conn != ch.Conn {
-			c.counters.reconnects.Add(1)
+		if ch.Conn != watched {
+			watched = ch.Conn
+			watch := nodeWatch{connector: c.opener.connector, conn: ch.Conn, interval: c.cfg.probeIdle}
+			run.watchers.Go(func() { watch.run(run.ctx) })
 		}
-		last = sub
-		began := time.Now()
-		cause := sub.awaitRetirement()
-		if sub.healthy.Load() || time.Since(began) > redeliveryDelay {
-			lastHealthy = sub
+		sub, err := c.serve(run, ch)
+		if run.ctx.Err() != nil {
+			if err == nil || !sub.accepted.Load() {
+				return nil
+			}
+			return fmt.Errorf("shut down the consumer of %s: the last acknowledgements may have been lost: %w",
+				c.queue, err)
 		}
-		if ctx.Err() != nil {
-			return c.shutDown(run, lastHealthy)
+		err = channelError(err)
+		loggedInAgain := c.opener.recordLoss(ch.Conn, err, run.lastHealthy.Load() == sub, !sub.accepted.Load())
+		isUnavailable := errors.Is(err, ErrQueueNotFound) || errors.Is(err, ErrAccessRefused)
+		if c.cfg.requireQueue && isUnavailable && !loggedInAgain && !sub.accepted.Load() {
+			return fmt.Errorf("consume %s: %w", c.queue, err)
 		}
-		probePending := sub.probePending.Load()
-		if probePending && isTimeout(cause) {
-			c.probeTimeouts.Add(1)
-		}
-		c.opener.recordLoss(ch.Conn, cause, sub.healthy.Load(), probePending)
 	}
+}
+
+func (c *Consumer) setPrefetch(ctx context.Context, ch *transport.Channel) error {
+	return ch.Call(ctx, "set the prefetch", func() error { return ch.Qos(c.cfg.prefetch, 0, false) })
+}
+
+// redeliveryDelay is how long a subscription must last before the consumer assumes that the queue has
+// redelivered the messages from earlier subscriptions, either to this consumer or to another.
+const redeliveryDelay = 5 * time.Second
+
+// serve runs a subscription on ch, and closes ch. It returns the reason why the subscription ended, or nil
+// after a shutdown in which all acknowledgements have reached the broker.
+func (c *Consumer) serve(run *consumerRun, ch *transport.Channel) (*subscription, error) {
+	callCtx, stopWaiting := context.WithCancel(context.Background())
+	defer stopWaiting()
+	sub := &subscription{
+		Channel: ch, queue: c.queue, tag: cmp.Or(c.cfg.tag, c.newTag()), run: run, offsets: c.offsets,
+		callCtx: callCtx, settled: make(chan struct{}, 1), drained: make(chan struct{}),
+	}
+	var helpers sync.WaitGroup
+	defer helpers.Wait()
+	helpers.Go(func() {
+		sub.supervise(c.cfg.shutdownTimeout)
+		if !sub.IsClosed() { // calls on a closed channel return by themselves, with the broker's exception
+			stopWaiting()
+		}
+	})
+	deliveries, err := c.subscribe(run, sub)
+	if err != nil {
+		sub.Fail(err)
+		c.opener.connector.closeChannel(run.ctx, ch)
+		return sub, err
+	}
+	helpers.Go(func() {
+		if c.offsets != nil && c.cfg.probeIdle > 0 {
+			c.watchStream(sub)
+		}
+		sub.cancelAtShutdown()
+	})
+	markHealthy := func() {
+		sub.Conn.MarkHealthy()
+		if run.lastHealthy.Swap(sub) != sub {
+			run.acksLost.Store(0)
+		}
+	}
+	defer time.AfterFunc(redeliveryDelay, markHealthy).Stop()
+	return sub, c.closeSubscription(sub, sub.deliver(deliveries, markHealthy))
+}
+
+// requireMajorityArgument asks one of Warren's nodes to refuse basic.consume while the queue has no majority.
+// RabbitMQ would store each attempt in the leader's log, and later assign messages to those dead consumers.
+const requireMajorityArgument = "x-require-majority"
+
+// subscribe starts a subscription, and waits until the broker has accepted it.
+func (c *Consumer) subscribe(run *consumerRun, sub *subscription) (<-chan amqp.Delivery, error) {
+	arguments := maps.Clone(c.cfg.arguments)
+	if c.offsets != nil {
+		arguments[streamOffsetKey] = cmp.Or(c.offsets.resumeOffset(), arguments[streamOffsetKey])
+	}
+	if isWarrenNode(sub.Conn) {
+		arguments[requireMajorityArgument] = true
+	}
+	table, _, _ := normalizeTable(arguments) // validated by newConsumerConfig
+	began := time.Now()
+	deliveries, err := sub.consume(c.cfg.exclusive, table)
+	if err != nil {
+		if c.offsets != nil && errors.Is(channelError(err), ErrQueueNotFound) {
+			c.offsets.startOver()
+		}
+		return nil, err
+	}
+	if c.offsets != nil {
+		c.offsets.recordStart(table[streamOffsetKey], began)
+	}
+	if run.subscribed != nil && run.subscribed != sub.Conn {
+		c.counters.reconnects.Add(1)
+	}
+	run.subscribed = sub.Conn
+	c.opener.markConnected(sub.Conn)
+	return deliveries, nil
+}
+
+// newTag returns a consumer tag that consists of the connection name, truncated if necessary, and a random
+// ID.
+func (c *Consumer) newTag() string {
+	id := "-" + newUUID()
+	name := c.cfg.name[:min(len(c.cfg.name), maxShortString-len(id))]
+	return strings.ToValidUTF8(name, "") + id
+}
+
+// closeSubscription requeues the unhandled messages of a subscription that receives no more deliveries, waits
+// for the others, and closes the channel. It returns an error unless the acknowledgements have reached the
+// broker.
+func (c *Consumer) closeSubscription(sub *subscription, unhandled []amqp.Delivery) error {
+	for _, d := range unhandled {
+		err := sub.Cause()
+		if err == nil { // write through Call, so that a blocked write cannot delay the shutdown
+			err = sub.Call(sub.callCtx, "requeue", func() error { return d.Nack(false, true) })
+		}
+		c.countLostAck(sub, err)
+		sub.endDelivery()
+	}
+	sub.awaitSettled()
+	if sub.IsClosed() {
+		<-sub.Done() // a listener is about to record the reason
+	}
+	if err := sub.Cause(); err != nil {
+		c.opener.connector.closeChannel(sub.run.ctx, sub.Channel)
+		return err
+	}
+	return sub.CloseWithoutTimeout(sub.callCtx)
 }
 
 // Stats returns a snapshot of the consumer's counters.
@@ -215,45 +320,4 @@ func (c *Consumer) Stats() ConsumerStats {
 		AcksLost:     n.acksLost.Load(),
 		Reconnects:   n.reconnects.Load(),
 	}
-}
-
-// redeliveryDelay is how long a subscription must last before the consumer assumes that the queue has
-// redelivered the messages from earlier subscriptions, either to this consumer or to another.
-const redeliveryDelay = 5 * time.Second
-
-// shutDown waits for the handlers and for the subscriptions, which close themselves once run.ctx is done.
-func (c *Consumer) shutDown(run *consumerRun, lastHealthy *subscription) error {
-	err := c.stopHandlers(run.pool, lastHealthy)
-	run.subscriptions.Wait()
-	if c.opener.connector.dedicated {
-		// Closing the channels has already shown whether the acknowledgements arrived.
-		_ = c.opener.connector.disconnect(context.Background())
-	}
-	if run.closeErr != nil {
-		err = errors.Join(err, fmt.Errorf("the last acknowledgements may have been lost: %w", run.closeErr))
-	}
-	if err != nil {
-		return fmt.Errorf("shut down the consumer of %s: %w", c.queue, err)
-	}
-	return nil
-}
-
-// stopHandlers waits for the handlers to finish. It returns an error if they time out or their messages
-// cannot be acknowledged. It also returns an error if acknowledgements were lost on lastHealthy, the most
-// recent healthy subscription, which may be nil. Acknowledgements that were lost on earlier subscriptions
-// are ignored, because those messages have since been redelivered. For a stream, lost acknowledgements are
-// never an error.
-func (c *Consumer) stopHandlers(pool *handlerPool, lastHealthy *subscription) error {
-	alreadyRedelivered := c.acksLost.Load()
-	if lastHealthy != nil {
-		alreadyRedelivered -= lastHealthy.acksLost.Load()
-	}
-	err := pool.stop(c.cfg.shutdownTimeout)
-
-	acksLost := c.acksLost.Load() - alreadyRedelivered
-	if acksLost > 0 && c.offsets == nil {
-		err = errors.Join(err, fmt.Errorf("the connection was lost, so the queue may redeliver handled messages "+
-			"(unacknowledged: %d)", acksLost))
-	}
-	return err
 }

@@ -10,10 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// If a queue has lost its majority, the broker either does not respond to basic.consume or basic.get, or
-// closes the connection. In both cases, the connection ends, and with it the work of all producers and
-// consumers that share the Client. The consumers of that queue must therefore wait longer and longer
-// between their attempts.
+// If a queue has lost its majority, the broker either does not respond to basic.consume, or closes the
+// connection. That ends the work of all producers and consumers that share the Client. The consumers of that
+// queue must therefore wait longer and longer between their attempts.
 func TestConsumersBackOffFromAQueueWithoutAMajority(t *testing.T) {
 	// Both callbacks return false, which keeps the fake broker from sending its normal response.
 	fail := func(c *fakeChannel) bool {
@@ -21,20 +20,15 @@ func TestConsumersBackOffFromAQueueWithoutAMajority(t *testing.T) {
 		return false
 	}
 	hang := func(*fakeChannel) bool { return false }
-	// In each case, one callback makes the broker misbehave on basic.consume, or on the basic.get with which
-	// an idle consumer checks its queue (the probe).
-	for name, callbacks := range map[string]struct{ subscribe, get func(*fakeChannel) bool }{
-		"consume hangs":                   {subscribe: hang},
-		"consume closes the connection":   {subscribe: fail},
-		"the probe closes the connection": {get: fail},
+	for name, onSubscribe := range map[string]func(*fakeChannel) bool{
+		"consume hangs": hang, "consume closes the connection": fail,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := newMemoryNetwork()
 				b := serveFakeBroker(t, network.listen("broker:5672"), ackAll)
 				b.afterSubscribe = func(*fakeChannel) {}
-				b.onSubscribe = callbacks.subscribe
-				b.onGet = callbacks.get
+				b.onSubscribe = onSubscribe
 				c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 				ctx, cancel := context.WithCancel(t.Context())
 				var running sync.WaitGroup

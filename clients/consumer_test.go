@@ -168,57 +168,6 @@ func TestSlowHandlerIsCancelled(t *testing.T) {
 	require.Equal(t, 2, b.connections())
 }
 
-// An idle consumer checks its queue with basic.get (a probe). If the probe gets no response although the
-// connection looks healthy, the consumer moves to the next endpoint.
-func TestSilentQueue(t *testing.T) {
-	partitioned := startFakeBroker(t, nil)
-	good := startFakeBroker(t, nil)
-	partitioned.afterSubscribe = func(*fakeChannel) {}
-	partitioned.onGet = func(*fakeChannel) bool { return false }
-	good.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
-	c, err := NewConsumer([]string{partitioned.uri(), good.uri()}, "q", succeed, WithProbe(50*time.Millisecond))
-	require.NoError(t, err)
-	ctx, cancel := context.WithCancel(context.Background())
-	runErr := make(chan error)
-	go func() { runErr <- c.Run(ctx) }()
-	eventually(t, func() bool { return len(good.settlements()) == 1 })
-	cancel()
-	require.NoError(t, <-runErr)
-}
-
-// The consumer keeps its connection if the queue responds to probes (the basic.get calls of an idle
-// consumer), or refuses them as unsupported.
-func TestProbedQueue(t *testing.T) {
-	var probes atomic.Int64
-	for name, test := range map[string]struct {
-		onGet func(c *fakeChannel) bool
-		want  int64 // the minimum number of probes
-	}{
-		"the queue responds": {func(*fakeChannel) bool {
-			probes.Add(1)
-			return true
-		}, 3},
-		"the queue refuses probes": {func(c *fakeChannel) bool {
-			probes.Add(1)
-			c.closeChannel(405, "RESOURCE_LOCKED")
-			return false
-		}, 1},
-	} {
-		t.Run(name, func(t *testing.T) {
-			probes.Store(0)
-			b := startFakeBroker(t, nil)
-			b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
-			b.onGet = test.onGet
-			c, stop := startConsumer(t, b, func(context.Context, Delivery) error { return nil },
-				WithProbe(10*time.Millisecond))
-			eventually(t, func() bool { return probes.Load() >= test.want })
-			require.NoError(t, stop())
-			require.Zero(t, c.Stats().Reconnects)
-			require.Equal(t, []string{"1: ack 1"}, b.settlements())
-		})
-	}
-}
-
 // A consumer that starts at the offset "next" loses its connection before it has received a message.
 // Subscribing at "next" again would skip the messages published during the reconnect, so the consumer must
 // resume from the time of its first subscription.
@@ -297,4 +246,46 @@ func TestRequiredQueueWhoseNodeIsDown(t *testing.T) {
 		return nil
 	}, WithRequiredQueue())
 	require.Equal(t, 1, handled)
+}
+
+// If a stream's replica is replaced while its node is frozen, RabbitMQ stops delivering to the consumers on
+// that node, although the stream keeps growing. The consumer must resubscribe.
+func TestConsumerResubscribesToAStalledStream(t *testing.T) {
+	for name, test := range map[string]struct {
+		// messages returns the stream's message count at a given time since the start of the test.
+		messages func(since time.Duration) uint32
+		// This is the expected total after four minutes. Only the first subscription gets a message, so the
+		// consumer sees no further deliveries however the count changes.
+		subscriptions int
+	}{
+		"grows":              {func(since time.Duration) uint32 { return 10 + uint32(since/time.Second) }, 4},
+		"is quiet":           {func(time.Duration) uint32 { return 10 }, 1},
+		"drops old messages": {func(since time.Duration) uint32 { return 1000 - uint32(since/time.Second) }, 1},
+		// The count is 0 from 15 s on, which is what a node reports if it cannot reach the leader.
+		"leader is unreachable": {func(since time.Duration) uint32 {
+			return 10 * uint32(max(0, 15-since/time.Second))
+		}, 1},
+		"leader is unreachable for a while": {func(since time.Duration) uint32 {
+			if since > 35*time.Second && since < 75*time.Second {
+				return 0
+			}
+			return 10
+		}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			subscriptions := 0
+			b, _ := runConsumerFor(t, 4*time.Minute, func(b *fakeBroker) {
+				began := time.Now()
+				b.messageCount = func() uint32 { return test.messages(time.Since(began)) }
+				b.afterSubscribe = func(c *fakeChannel) {
+					subscriptions++
+					if subscriptions == 1 {
+						c.deliver(1, "m")
+					}
+				}
+			}, succeed, WithStreamOffset("first"))
+			require.Equal(t, test.subscriptions, subscriptions)
+			require.Equal(t, 1, b.connections())
+		})
+	}
 }

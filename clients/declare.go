@@ -264,7 +264,7 @@ func retryCall[T any](
 		switch {
 		case ctx.Err() != nil:
 			if lastErr == nil {
-				lastErr = c.lastError()
+				lastErr = c.lastRefusal()
 			}
 			return value, fmt.Errorf("%s: %w", operation, withReason(ctx.Err(), lastErr))
 		case refused:

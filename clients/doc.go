@@ -22,26 +22,21 @@
 // one connection open at a time. When the connection is lost, the client tries every endpoint once without
 // waiting. After that, it retries with exponential backoff, and randomizes each delay (full jitter).
 //
-// Every network operation has a timeout. AMQP 0-9-1 defines no deadlines, and amqp091-go sets none once a
-// connection is open. During a network partition, a client could therefore wait for minutes, until the
-// kernel drops the connection. This package sets deadlines for connecting, subscribing, closing and every
-// write to the socket, and uses a short heartbeat interval. Every method that accepts a context returns when
-// the context is done.
+// AMQP 0-9-1 defines no deadlines, and amqp091-go sets none once a connection is open. During a network
+// partition, a client could therefore wait for minutes. This package sets deadlines for connecting, closing
+// and every write to the socket, and uses a short heartbeat interval. Timeouts grow until a slow broker can
+// meet them. Every method that accepts a context returns when the context is done.
 //
 // Heartbeats alone are not enough, because a node that is partitioned from its peers still sends heartbeats.
 // A producer therefore also closes a connection whose confirms are overdue, unless the broker has blocked
-// the connection (see [WithConfirmTimeout]). An idle consumer probes its queue to check that the queue is
-// still available (see [WithProbe]).
-//
-// Timeouts grow until a slow broker can meet them. A consumer that moves to another connection after a
-// timeout keeps its old subscription until it has handled that subscription's messages, so the move does not
-// count against their delivery limit.
+// the connection (see [WithConfirmTimeout]). A consumer waits for its queue however long that takes, and
+// only leaves a node if another node is better (see [WithProbe] and [WithHeartbeat]).
 //
 // # Publishing
 //
 // A producer publishes persistent messages with publisher confirms and the mandatory flag, and keeps many
 // messages in flight at once. It republishes messages that were unconfirmed when a connection was lost, and
-// messages that a full queue nacked, until each message's deadline. A nacked message published through an
+// messages that the broker nacked, until each message's deadline. A nacked message published through an
 // exchange is republished less often, because other queues may already have received it. The producer's
 // memory use is always bounded by its window (see [WithWindow]).
 //
@@ -80,27 +75,4 @@
 // After a network partition heals, messages that had been sent to a consumer on the other side of the
 // partition can remain unavailable for half a minute, until the broker detects that the connection is dead.
 // They are then delivered again with the redelivered flag.
-//
-// # Comparison with the automatic recovery in amqp091-go
-//
-// amqp091-go has had an experimental recovery feature since v1.12. This package does not use it, for the
-// following reasons (as of v1.16.0):
-//
-//   - It reconnects only to the URL that it was given (Connection.Reconnect). If that is the URL of a node,
-//     it waits for that node to return although the other nodes are available.
-//   - By default, it waits for 5 s plus up to 0.5 s before the first attempt, and gives up permanently after
-//     5 attempts. Both values are fixed, with no backoff. This package recovers from the loss of a leader in
-//     less than a second.
-//   - It does not republish messages. When a connection is lost, outstanding confirms are reported as nacks
-//     (confirms.reset closes every DeferredConfirmation as unacknowledged). An application cannot
-//     distinguish this from a full queue, although the messages may have been stored.
-//   - It starts only when the connection is detected to be closed. Confirms have no deadline that could
-//     reveal the failure sooner.
-//   - It cannot distinguish a wrong password from a node that failed during the handshake. Both are reported
-//     as ErrCredentials.
-//   - Its main benefit is that it redeclares queues, exchanges and bindings. That is unnecessary with
-//     durable, replicated queues, and a client should not silently recreate a queue that an operator has
-//     deleted.
-//
-// This package uses a channel until it fails and then opens a new one, so there is no state to repair.
 package clients

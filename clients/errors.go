@@ -19,9 +19,9 @@ var (
 	// earlier attempt is unknown. Test for ErrChannelException first, then for ErrUnconfirmed, and then for
 	// the others.
 	ErrUnconfirmed = errors.New("not confirmed")
-	// ErrNacked means that the broker nacked every attempt to publish the message, for example because a queue
-	// with the overflow behaviour reject-publish is full. Other queues that are bound to the same exchange may
-	// have received the message.
+	// ErrNacked means that the broker nacked every attempt to publish the message. The broker gives no reason.
+	// A queue can be unavailable, for example because its node is down, or can be full and have the overflow
+	// behaviour reject-publish. Other queues that are bound to the same exchange may have received the message.
 	ErrNacked = errors.New("nacked by the broker")
 	// ErrUnroutable means that the broker returned the message because no queue is bound to its exchange and
 	// routing key. RabbitMQ 3.10 also returns messages while the node that hosts an unmirrored classic queue

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -42,9 +41,6 @@ const (
 	basicPublish        = 60<<16 | 40
 	basicReturn         = 60<<16 | 50
 	basicDeliver        = 60<<16 | 60
-	basicGet            = 60<<16 | 70
-	basicGetOk          = 60<<16 | 71
-	basicGetEmpty       = 60<<16 | 72
 	basicAck            = 60<<16 | 80
 	basicReject         = 60<<16 | 90
 	basicNack           = 60<<16 | 120
@@ -55,15 +51,13 @@ const (
 // fakeBroker implements just enough AMQP to confirm and deliver messages. Tests control its behaviour
 // through callbacks, so that it can fail in ways that are hard to provoke in a real broker.
 type fakeBroker struct {
+	t        testing.TB
 	listener net.Listener
 	// onAccept is called for each new connection, before the handshake. If it returns an error, the broker
 	// drops the connection. It is optional.
 	onAccept func(c *fakeConn) error
 	// afterSubscribe is called after the broker has sent basic.consume-ok. Tests use it to deliver messages.
 	afterSubscribe func(c *fakeChannel)
-	// onGet is called for basic.get. If it is nil or returns true, the broker responds with basic.get-empty.
-	// Otherwise the broker sends nothing, and the callback can send its own response.
-	onGet func(c *fakeChannel) (empty bool)
 	// onPublish is called for every published message. The broker sends no confirm unless onPublish does.
 	onPublish func(c *fakeChannel, tag uint64, m published)
 	// These callbacks decide whether the broker responds to basic.consume, channel.open and queue.declare,
@@ -77,11 +71,12 @@ type fakeBroker struct {
 
 	onChannelClose func(c *fakeChannel) // called for channel.close; optional
 	messageCount   func() uint32        // the queue's message count; 0 if nil
-	consumerCount  func() uint32        // the queue's consumer count; 1 if nil
 
 	onSettle       func(c *fakeChannel, action string, tag uint64) // sees each ack, nack and reject; optional
 	muteHeartbeats atomic.Bool                                     // disables heartbeats
 	nodeName       func(connection int) string                     // the node name to report; optional
+	majority       func() string                                   // makes it a Warren node; optional
+	logins         atomic.Int32                                    // the number of attempts to log in
 	version        string                                          // the RabbitMQ version to report; optional
 	password       string                                          // if empty, any password is accepted
 	serving        sync.WaitGroup                                  // the broker's goroutines
@@ -134,7 +129,7 @@ func startFakeBroker(t testing.TB, onPublish func(c *fakeChannel, tag uint64, m 
 func serveFakeBroker(t testing.TB, l net.Listener, onPublish func(c *fakeChannel, tag uint64,
 	m published)) *fakeBroker {
 	t.Helper()
-	b := &fakeBroker{listener: l, onPublish: onPublish}
+	b := &fakeBroker{t: t, listener: l, onPublish: onPublish}
 	b.serving.Go(b.accept)
 	t.Cleanup(func() {
 		_ = b.listener.Close()
@@ -291,9 +286,7 @@ func (b *fakeBroker) serve(c *fakeConn) error {
 		}
 		switch kind {
 		case 1: // method
-			if err := b.handleMethod(ch, binary.BigEndian.Uint32(payload), payload[4:]); err != nil {
-				return err
-			}
+			b.handleMethod(ch, binary.BigEndian.Uint32(payload), payload[4:])
 			if m := binary.BigEndian.Uint32(payload); m == channelClose || m == channelCloseOk {
 				delete(channels, channelID)
 			}
@@ -315,15 +308,16 @@ func (b *fakeBroker) serve(c *fakeConn) error {
 }
 
 // handleMethod responds to one method frame.
-func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) error {
+func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) {
 	if b.beforeMethod != nil {
 		b.beforeMethod(ch, method)
 	}
 	switch method {
 	case connectionStartOk:
+		b.logins.Add(1)
 		if b.password != "" && !bytes.Contains(args, []byte("\x00"+b.password)) {
 			ch.closeConnection(403, "ACCESS_REFUSED - Login was refused using authentication mechanism PLAIN")
-			return nil
+			return
 		}
 		// Offer 2,047 channels, frames of 128 KiB and a heartbeat interval of 60 s.
 		tune := binary.BigEndian.AppendUint16(nil, 2047)
@@ -336,7 +330,7 @@ func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) e
 		ch.sendMethod(connectionCloseOk, nil)
 	case channelOpen:
 		if b.onChannelOpen != nil && !b.onChannelOpen(ch) {
-			return nil
+			return
 		}
 		ch.sendMethod(channelOpenOk, []byte{0, 0, 0, 0})
 	case channelClose:
@@ -362,7 +356,7 @@ func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) e
 		ch.consumerTag, args = takeShort(args)
 		ch.consumeArguments = string(args[1:])
 		if b.onSubscribe != nil && !b.onSubscribe(ch) {
-			return nil
+			return
 		}
 		ch.sendMethod(basicConsumeOk, appendShort(nil, ch.consumerTag))
 		b.afterSubscribe(ch)
@@ -373,22 +367,14 @@ func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) e
 		ch.sendMethod(basicCancelOk, appendShort(nil, ch.consumerTag))
 	case queueDeclare:
 		if b.onDeclare != nil && !b.onDeclare(ch) {
-			return nil
+			return
 		}
 		var messages uint32
 		if b.messageCount != nil {
 			messages = b.messageCount()
 		}
 		declareOk := binary.BigEndian.AppendUint32(appendShort(nil, "q"), messages)
-		consumers := uint32(1)
-		if b.consumerCount != nil {
-			consumers = b.consumerCount()
-		}
-		ch.sendMethod(queueDeclareOk, binary.BigEndian.AppendUint32(declareOk, consumers))
-	case basicGet:
-		if b.onGet == nil || b.onGet(ch) {
-			ch.sendMethod(basicGetEmpty, []byte{0})
-		}
+		ch.sendMethod(queueDeclareOk, binary.BigEndian.AppendUint32(declareOk, 1)) // one consumer
 	case basicAck:
 		b.recordSettlement(ch, "ack", args)
 	case basicReject:
@@ -396,10 +382,9 @@ func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) e
 		b.recordSettlement(ch, map[byte]string{0: "reject", 1: "requeue"}[args[8]], args)
 	case basicNack:
 		b.recordSettlement(ch, "nack", args)
-	default:
-		return errors.New("unexpected method")
+	default: // including basic.get, which no client may send
+		b.t.Errorf("unexpected method %d.%d", method>>16, method&0xffff)
 	}
-	return nil
 }
 
 // serverProperties returns the encoded server properties for connection.start.
@@ -407,6 +392,10 @@ func (b *fakeBroker) serverProperties(c *fakeConn) string {
 	var table []byte
 	if b.nodeName != nil {
 		table = appendLong(append(appendShort(table, "node"), 'S'), b.nodeName(c.connNumber))
+	}
+	if b.majority != nil {
+		table = appendLong(append(appendShort(table, "majority"), 'S'), b.majority())
+		table = appendLong(append(appendShort(table, "delivery_limits"), 'S'), "explicit")
 	}
 	if b.version != "" {
 		table = appendLong(append(appendShort(table, "version"), 'S'), b.version)
@@ -471,13 +460,6 @@ func (c *fakeChannel) deliver(tag uint64, id string) {
 	args := binary.BigEndian.AppendUint64(appendShort(nil, c.consumerTag), tag)
 	args = append(args, 0, 0, 0) // not redelivered, no exchange, no routing key
 	c.sendContent(basicDeliver, args, id)
-}
-
-// sendGetOk responds to basic.get with a message.
-func (c *fakeChannel) sendGetOk(tag uint64, id string) {
-	args := binary.BigEndian.AppendUint64(nil, tag)
-	args = append(args, 0, 0, 0, 0, 0, 0, 0) // not redelivered, no exchange, no routing key, none left
-	c.sendContent(basicGetOk, args, id)
 }
 
 // deliverRaw delivers a message with the given encoded properties and body to the consumer.

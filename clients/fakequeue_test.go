@@ -35,7 +35,6 @@ func attachQueue(b *fakeBroker, singleActive bool) *fakeQueue {
 			q.consumers = slices.DeleteFunc(q.consumers, func(other *fakeChannel) bool { return other == c })
 		})
 	}
-	b.onGet = q.get
 	b.onSettle = q.settle
 	b.messageCount = func() uint32 { return 1 }
 	b.onChannelClose = func(c *fakeChannel) { q.drop(func(other *fakeChannel) bool { return other == c }) }
@@ -70,20 +69,6 @@ func (q *fakeQueue) assignLocked(c *fakeChannel) (tag uint64, id string) {
 }
 
 func (q *fakeQueue) add(ids ...string) { q.update(func() { q.ready = append(q.ready, ids...) }) }
-
-func (q *fakeQueue) get(c *fakeChannel) (empty bool) {
-	if q.singleActive {
-		c.closeChannel(405, "RESOURCE_LOCKED")
-		return false
-	}
-	q.update(func() {
-		empty = len(q.ready) == 0
-		if !empty {
-			c.sendGetOk(q.assignLocked(c))
-		}
-	})
-	return empty
-}
 
 func (q *fakeQueue) settle(c *fakeChannel, action string, tag uint64) {
 	q.update(func() {

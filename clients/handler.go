@@ -17,16 +17,15 @@ import (
 type job struct {
 	sub      *subscription
 	delivery amqp.Delivery
-	pool     *handlerPool
-	isRetry  bool // whether the consumer has kept the message after a failure; see retryUncounted
+	isRetry  bool // whether the consumer has kept the message after a failure; see Consumer.retry
 }
 
 // handlerPool runs a fixed number of workers. It outlives individual subscriptions, so that a slow handler
 // neither delays the next subscription nor increases the number of concurrent handlers.
 type handlerPool struct {
 	jobs           chan job
-	stopping       chan struct{}   // closed to stop the workers
-	stopped        <-chan struct{} // closed when the handlers have finished or timed out
+	stopping       chan struct{} // closed to stop the workers
+	timedOut       chan struct{} // closed if the handlers have not finished within the shutdown timeout
 	cancelHandlers context.CancelFunc
 	workers        sync.WaitGroup
 }
@@ -34,9 +33,8 @@ type handlerPool struct {
 // startHandlerPool starts the workers. Their context carries the values of ctx, but is not cancelled with
 // it.
 func startHandlerPool(ctx context.Context, size int, process func(context.Context, job)) *handlerPool {
-	p := &handlerPool{jobs: make(chan job), stopping: make(chan struct{})}
+	p := &handlerPool{jobs: make(chan job), stopping: make(chan struct{}), timedOut: make(chan struct{})}
 	ctx, p.cancelHandlers = context.WithCancel(context.WithoutCancel(ctx))
-	p.stopped = ctx.Done()
 	for range size {
 		p.workers.Go(func() {
 			for {
@@ -62,12 +60,11 @@ func (p *handlerPool) stop(timeout time.Duration) error {
 		p.workers.Wait()
 		close(idle)
 	}()
-	timer := time.NewTimer(timeout)
-	defer timer.Stop()
 	select {
 	case <-idle:
 		return nil
-	case <-timer.C:
+	case <-time.After(timeout):
+		close(p.timedOut)
 		return fmt.Errorf("handlers did not finish: %w", transport.Timeout(timeout))
 	}
 }
@@ -110,7 +107,7 @@ func (c *Consumer) runHandler(ctx context.Context, j job, d *amqp.Delivery) erro
 		}
 		c.counters.failed.Add(1)
 		c.cfg.logger.Warn("handler failed", "queue", c.queue, "message", d.MessageId, "error", err)
-		if sleep(j.sub.runCtx, c.cfg.retryBackoff.equalJitter(failures)) != nil || ctx.Err() != nil {
+		if sleep(j.sub.run.ctx, c.cfg.retryBackoff.equalJitter(failures)) != nil || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -167,27 +164,36 @@ func (c *Consumer) settle(ctx context.Context, j job, d *amqp.Delivery, err erro
 	default:
 		c.cfg.logger.Warn("handler failed", "queue", c.queue, "message", d.MessageId, "error", err)
 		c.counters.failed.Add(1)
-		failures := c.failures.add(d)
-		delay := c.cfg.retryBackoff.equalJitter(failures - 1)
-		if c.needsProtection(ctx, j.sub, d) {
-			c.retryUncounted(j, delay)
-			return
-		}
-		if c.cfg.retryByQueue && supportsDelayedRetry(j.sub.Conn.Property("version")) {
-			delay = 0 // The queue delays the redelivery itself.
-		}
-		j.sub.scheduleRetry(delay, func() {
-			c.countLostAck(j.sub, d.Reject(true))
-			j.sub.endDelivery()
-		})
+		c.retry(ctx, j, c.cfg.retryBackoff.equalJitter(c.failures.add(d)-1))
 	}
 }
 
-// supportsDelayedRetry reports whether quorum queues support delayed retry in the given RabbitMQ version,
-// such as "4.3.1". If the version is unknown, it trusts the application's configuration and returns true.
-func supportsDelayedRetry(version string) bool {
-	major, minor, known := parseVersion(version)
-	return !known || major > 4 || major == 4 && minor >= 3
+// retry makes a failed message available again after a delay.
+func (c *Consumer) retry(ctx context.Context, j job, delay time.Duration) {
+	// Since RabbitMQ 4.3, a nack does not count as a failed delivery, and a queue can delay a rejected message.
+	// Before, every way of returning a message counts. An unknown version is assumed to be recent.
+	major, minor, known := parseVersion(j.sub.Conn.Property("version"))
+	isRecent := !known || major > 4 || major == 4 && minor >= 3
+	requeue := j.delivery.Reject
+	switch isProtected := c.needsProtection(ctx, j.sub, &j.delivery); {
+	case isProtected && isRecent:
+		requeue = func(bool) error { return j.delivery.Nack(false, true) }
+	case isProtected:
+		// Keep the message. If the consumer stops first, closing the channel returns it.
+		j.isRetry = true
+		go j.sub.scheduleRetry(delay, func() { // without a delay, a worker would wait for itself
+			if !j.sub.submit(j) {
+				j.sub.endDelivery()
+			}
+		})
+		return
+	case c.cfg.retryByQueue && isRecent:
+		delay = 0
+	}
+	j.sub.scheduleRetry(delay, func() {
+		c.countLostAck(j.sub, requeue(true))
+		j.sub.endDelivery()
+	})
 }
 
 // parseVersion returns the release series of a RabbitMQ version, such as "4.3.1".
@@ -199,16 +205,12 @@ func parseVersion(version string) (major, minor int, known bool) {
 // finish records that a message has been acknowledged or dead-lettered. err is the result of sending the
 // ack or the reject.
 func (c *Consumer) finish(sub *subscription, d *amqp.Delivery, err error) {
-	defer sub.endDelivery() // a retired subscription is closed after its last delivery
+	defer sub.endDelivery()
 	if c.offsets != nil {
 		c.offsets.end(headerInt(d.Headers[streamOffsetKey]))
 	}
-	if c.countLostAck(sub, err) {
-		// countLostAck has updated the public statistics, which also include requeued messages. These two
-		// counters include only finished messages, and tell stopHandlers whether to report an error. Increment
-		// the subscription's count before the consumer's total, so that stopHandlers cannot miss this lost ack.
-		sub.acksLost.Add(1)
-		c.acksLost.Add(1)
+	if c.countLostAck(sub, err) && (sub.run.lastHealthy.Load() == sub || sub.run.ctx.Err() != nil) {
+		sub.run.acksLost.Add(1)
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"regexp"
 	"strconv"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -46,42 +45,10 @@ func (c *Consumer) needsProtection(ctx context.Context, sub *subscription, d *am
 }
 
 // hasDefaultLimit reports whether the broker drops messages at a delivery limit that nobody has stated.
-// Warren's nodes announce that they do not.
+// Warren's nodes do not.
 func hasDefaultLimit(conn *transport.Conn) bool {
 	major, _, known := parseVersion(conn.Property("version"))
-	return known && major >= 4 && conn.Property("delivery_limits") != "explicit"
-}
-
-// retryUncounted retries a failed message after a delay, without using up one of its deliveries.
-func (c *Consumer) retryUncounted(j job, delay time.Duration) {
-	if major, minor, _ := parseVersion(j.sub.Conn.Property("version")); major > 4 || minor >= 3 {
-		j.sub.scheduleRetry(delay, func() {
-			c.countLostAck(j.sub, j.delivery.Nack(false, true))
-			j.sub.endDelivery()
-		})
-		return
-	}
-
-	// Before RabbitMQ 4.3, every way of returning a message counts, so the consumer keeps it. If the consumer
-	// stops first, closing the channel returns the message.
-	j.isRetry = true
-	go func() {
-		due := time.After(delay)
-		var jobs chan<- job // nil until the retry is due
-		for {
-			select {
-			case <-due:
-				jobs = j.pool.jobs
-				continue
-			case jobs <- j:
-				return
-			case <-j.sub.Done():
-			case <-j.sub.runCtx.Done():
-			}
-			j.sub.endDelivery()
-			return
-		}
-	}()
+	return known && major >= 4 && !isWarrenNode(conn)
 }
 
 // maxQueueArguments is more than the number of arguments that a quorum queue supports.
@@ -96,9 +63,14 @@ func (c *Consumer) statesLimit(ctx context.Context, conn *transport.Conn) (bool,
 	// RabbitMQ does not compare x-max-age for a quorum queue, but refuses to create a queue with this value. A
 	// queue that has just been deleted therefore stays deleted.
 	arguments := amqp.Table{amqp.QueueTypeArg: string(Quorum), "x-max-age": "never create"}
-	timeout := conn.Latency.Extend(callTimeout)
+	// callOnce would wait indefinitely for a blocked connection.
+	ctx, cancel := context.WithTimeout(ctx, transport.Patience)
+	defer cancel()
 	for range maxQueueArguments {
-		err := c.redeclare(ctx, conn, arguments, timeout)
+		_, err := callOnce(ctx, c.opener.connector, conn, "read the arguments of "+c.queue,
+			conn.Latency.Extend(callTimeout), func(ch *amqp.Channel) (amqp.Queue, error) {
+				return ch.QueueDeclare(c.queue, true, false, false, false, arguments)
+			})
 		if !errors.Is(declareError(err), ErrNotEquivalent) {
 			return false, err
 		}
@@ -112,20 +84,6 @@ func (c *Consumer) statesLimit(ctx context.Context, conn *transport.Conn) (bool,
 		arguments[name] = value
 	}
 	return false, fmt.Errorf("queue %s has more than %d arguments", c.queue, maxQueueArguments)
-}
-
-// redeclare declares the consumer's queue with the given arguments, on a temporary channel.
-func (c *Consumer) redeclare(
-	ctx context.Context, conn *transport.Conn, arguments amqp.Table, timeout time.Duration,
-) error {
-	// callOnce would wait indefinitely for a blocked connection.
-	ctx, cancel := context.WithTimeout(ctx, 2*timeout)
-	defer cancel()
-	_, err := callOnce(ctx, c.opener.connector, conn, "read the arguments of "+c.queue, timeout,
-		func(ch *amqp.Channel) (amqp.Queue, error) {
-			return ch.QueueDeclare(c.queue, true, false, false, false, arguments)
-		})
-	return err
 }
 
 // These patterns match the beginning and the end of the reason for which RabbitMQ refuses a declaration.

@@ -114,23 +114,6 @@ func TestExpiredToken(t *testing.T) {
 	}
 }
 
-// An idle consumer detects an expired token through the basic.get with which it checks its queue.
-func TestTokenExpiresWhileAConsumerIsIdle(t *testing.T) {
-	b, stats := runConsumerFor(t, time.Hour, func(b *fakeBroker) {
-		b.afterSubscribe = func(*fakeChannel) {}
-		b.onGet = func(c *fakeChannel) bool {
-			if c.connNumber == 1 {
-				c.closeChannel(403, expiredReply)
-			}
-			return c.connNumber > 1
-		}
-	}, succeed, WithCredentials(func(context.Context) (username, password string, err error) {
-		return "user", "token", nil
-	}))
-	require.Equal(t, 2, b.connections())
-	require.EqualValues(t, 1, stats.Reconnects)
-}
-
 // After its logins have been refused for about a minute, the client retries less often, whether or not a
 // login has succeeded before. During that first minute it retries quickly, because an operator may be
 // changing the password.
@@ -164,25 +147,24 @@ func TestRefusedLoginBacksOff(t *testing.T) {
 }
 
 // Fetching the credentials does not count towards the connect timeout. The credentials are fetched only
-// once, even if transport.Dial starts a second, parallel attempt (a hedge).
+// once, even if the attempt starts a second, parallel dial.
 func TestSlowCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const timeout, fetchTime = 200 * time.Millisecond, 300 * time.Millisecond
+		const timeout, fetchTime = 400 * time.Millisecond, 500 * time.Millisecond
 		network := newMemoryNetwork()
 		silentListener := network.listen("broker:5672")
 		silentListener.conns = make(chan net.Conn, 3) // accept connections but never read from them
 		calls := 0
-		c := newTestClient(t, []string{"amqp://broker:5672/"}, withNetwork(network),
+		c := newTestClient(t, []string{"amqp://broker:5672/"}, withNetwork(network), WithConnectTimeout(timeout),
 			WithCredentials(func(context.Context) (username, password string, err error) {
 				calls++
 				time.Sleep(fetchTime)
 				return "user", "password", nil
 			}))
 		began := time.Now()
-		_, hedged, _, err := c.connector.dial(t.Context(), c.connector.endpoints[0], timeout, time.Millisecond)
+		err := newDialRace(c.connector).attempt(0).err
 		require.ErrorIs(t, err, transport.Timeout(timeout))
 		require.Equal(t, fetchTime+timeout, time.Since(began))
-		require.True(t, hedged)
 		require.Equal(t, 1, calls)
 		require.Len(t, silentListener.conns, 2)
 	})

@@ -567,7 +567,7 @@ func publishToSlowBroker(t *testing.T, latency time.Duration, messages, queues i
 func TestFakeBrokerConfirmsNothingAfterCloseOk(t *testing.T) {
 	client, server := memoryPipe()
 	ch := &fakeChannel{fakeConn: &fakeConn{Conn: server}, id: 1}
-	require.NoError(t, new(fakeBroker).handleMethod(ch, channelClose, nil))
+	new(fakeBroker).handleMethod(ch, channelClose, nil)
 	ch.ack(1)
 	require.NoError(t, server.Close())
 	_, _, payload, err := readFrame(client)

@@ -16,9 +16,7 @@ import (
 // These defaults determine how long a client waits before it gives up on an endpoint and tries the next
 // one. AMQP 0-9-1 defines no timeouts of its own.
 const (
-	// defaultConnectTimeout limits each step of connecting: the TCP connection, the AMQP handshake and opening
-	// a channel. On a healthy node these steps take milliseconds. An isolated node accepts the connection but
-	// may never respond.
+	// defaultConnectTimeout applies to each step of a handshake, which takes milliseconds on a healthy node.
 	defaultConnectTimeout = 1500 * time.Millisecond
 	// defaultConfirmTimeout limits the wait for a publisher confirm. A Warren cluster needs 2.25 s to detect a
 	// partitioned leader, and usually less than 0.1 s to elect a new one. The timeout is slightly longer, so
@@ -67,15 +65,15 @@ type connectionConfig struct {
 	credentials    *credentialsFunc // if nil, the credentials in the endpoint URIs are used
 	heartbeat      time.Duration
 	connectTimeout time.Duration
-	// hedgeDelay is how long a connection attempt may take before a second one is started in parallel. See
-	// transport.Dial.
-	hedgeDelay time.Duration
-	reconnect  backoff // the delay between attempts to connect
+	reconnect      backoff // the delay between attempts to connect
 
-	// These fields are set only in tests. network replaces the function that opens network connections.
+	// Only tests replace these fields.
 	network     func(ctx context.Context, network, address string) (net.Conn, error)
 	dialLimiter *transport.DialLimiter
 }
+
+// processDialLimiter is shared by all clients in the process.
+var processDialLimiter transport.DialLimiter
 
 func defaultConnectionConfig(name string) connectionConfig {
 	return connectionConfig{
@@ -83,7 +81,8 @@ func defaultConnectionConfig(name string) connectionConfig {
 		logger:         slog.New(slog.DiscardHandler),
 		heartbeat:      defaultHeartbeat,
 		connectTimeout: defaultConnectTimeout,
-		hedgeDelay:     transport.DefaultHedgeDelay,
+		network:        new(net.Dialer).DialContext,
+		dialLimiter:    &processDialLimiter,
 		reconnect:      backoff{base: 20 * time.Millisecond, ceiling: 250 * time.Millisecond},
 	}
 }
@@ -142,20 +141,15 @@ func WithTLSConfig(config *tls.Config) Option {
 }
 
 // WithHeartbeat sets the heartbeat interval, in whole seconds. A connection is replaced if nothing is
-// received for one and a half intervals. The default is 5 s. The broker's interval is used if it is
-// shorter, and a heartbeat parameter in an endpoint URI takes precedence over this option.
+// received for one and a half intervals. A consumer waits up to a minute longer while no endpoint responds.
+// The default is 5 s. The broker's interval is used if it is shorter, and a heartbeat parameter in an
+// endpoint URI takes precedence over this option.
 func WithHeartbeat(d time.Duration) Option {
 	return connectionOption(func(c *connectionConfig) { c.heartbeat = d })
 }
 
-// WithConnectTimeout sets how long an endpoint can be silent while a connection is being established, and
-// how long opening a channel can take. The default is 1.5 s.
-//
-// The timeout increases after each failed round of attempts, and is at least four times the broker's recent
-// response time. While connecting, it is limited to 30 s per response, or five times d if that is longer. A
-// round has as many attempts as there are endpoints, but at least three. A process makes at most 16
-// concurrent attempts per endpoint. Further attempts wait, and the time that they spend waiting does not
-// count towards their timeout.
+// WithConnectTimeout sets how long an endpoint can be silent before the client also tries the next endpoint.
+// The earlier attempt continues for up to a minute, and the first to succeed is used. The default is 1.5 s.
 func WithConnectTimeout(d time.Duration) Option {
 	return connectionOption(func(c *connectionConfig) { c.connectTimeout = d })
 }

@@ -3,10 +3,7 @@ package clients
 import (
 	"context"
 	"errors"
-	"maps"
 	"time"
-
-	amqp "github.com/rabbitmq/amqp091-go"
 )
 
 // consumerConfig contains the settings of a consumer.
@@ -17,7 +14,7 @@ type consumerConfig struct {
 	dedupWindow     int // the number of handled message IDs to remember; 0 disables deduplication
 	shutdownTimeout time.Duration
 	requireQueue    bool          // whether Run fails if the queue is missing or forbidden
-	probeIdle       time.Duration // the idle time before the queue is checked; see WithProbe
+	probeIdle       time.Duration // the idle time before the node is checked; see WithProbe
 	retryBackoff    backoff       // the delay before a failed message is requeued
 	retryByQueue    bool          // whether the queue delays failed messages instead of the consumer
 	limitByQueue    bool          // whether every failure counts against the queue's delivery limit
@@ -61,19 +58,6 @@ func newConsumerConfig(connection connectionConfig, opts []ConsumerOption) (cons
 		atMost("length of the consumer tag", len(c.tag), maxShortString),
 		argumentsErr,
 	)
-}
-
-// consumeArguments returns the arguments for basic.consume. A non-nil offset replaces the configured stream
-// offset.
-func (c consumerConfig) consumeArguments(offset any) amqp.Table {
-	if offset == nil {
-		table, _, _ := normalizeTable(c.arguments) // validated by newConsumerConfig
-		return table
-	}
-	arguments := maps.Clone(c.arguments)
-	arguments[streamOffsetKey] = offset
-	table, _, _ := normalizeTable(arguments)
-	return table
 }
 
 // WithPrefetch sets the maximum number of unacknowledged messages that the broker delivers to this
@@ -128,25 +112,13 @@ func WithRequiredQueue() ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.requireQueue = true })
 }
 
-// WithProbe sets how long a consumer can be idle before it sends a probe, which is a basic.get that checks
-// whether the queue is still available. The default is 1 s. If the probe gets no response, the consumer
-// moves to the next endpoint. While the consumer stays idle, the interval doubles after each probe, up to
-// 16 times its initial value. Each probe adds one entry to the Raft log of a quorum queue.
+// WithProbe sets how long a consumer's connection can be idle before the consumer checks whether its node has
+// been cut off from the cluster. The default is 1 s. While the connection stays idle, the interval between
+// checks grows to 16 times that value. A check only reads the greeting of a new connection, and does not
+// touch the queue. It requires several endpoints, and nodes that Warren has deployed.
 //
-// For a stream, the consumer instead checks every 10 s whether the stream has grown. A value of 0 disables
-// both the probes and the checks of streams.
-//
-// Pass 0 for a classic queue with a single active consumer. RabbitMQ lets a probe fetch a message from such a
-// queue even if the consumer is not the active consumer. A quorum queue with a single active consumer refuses
-// the probe, and the consumer then stops probing by itself.
-//
-// When a steady flow of deliveries stops, the consumer declares the queue passively before the first probe.
-// If that shows that the node cannot reach the queue's leader, the consumer waits for a new leader instead
-// of probing the old leader.
-//
-// The consumer also sends a probe before it resubscribes, unless its node is waiting for an election. A
-// message that is fetched by a probe does not count towards the prefetch. While the queue is known to be
-// slow, the consumer only checks that its node knows of a leader.
+// The consumer of a stream also checks every 10 s whether the stream has grown without a delivery. A value of
+// 0 disables both checks.
 func WithProbe(idle time.Duration) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.probeIdle = idle })
 }

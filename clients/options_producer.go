@@ -95,11 +95,10 @@ func WithPublishTimeout(d time.Duration) ProducerOption {
 //
 // The producer calls locate after the first confirm on a connection, with a delay of about two seconds if the
 // connection replaced an earlier one, and then about every 30 s. If it is on a different node, it tries
-// to open a second connection to the preferred node. It starts with the endpoint that most recently led to
-// that node, and then tries each other endpoint once. If there is only one endpoint, such as a load
-// balancer, it tries up to four times. The producer switches to the new connection once all messages in
-// flight have been acked or nacked. Until then, or if it cannot reach the node, it keeps the old
-// connection.
+// to open a second connection to the preferred node, through an endpoint that reports that node's name. If
+// there is only one endpoint, such as a load balancer, it tries up to four times. The producer switches to
+// the new connection once all messages in flight have been acked or nacked. Until then, or if it cannot reach
+// the node, it keeps the old connection.
 //
 // The node must be reachable through the endpoints, so list either all nodes or a load balancer. The nodes
 // must also report their names in the server property "node", as the nodes of a Warren cluster do.

@@ -70,10 +70,7 @@ func NewProducer(endpoints []string, opts ...ProducerOption) (*Producer, error) 
 // [WithAffinity], or a connection [Option] other than [WithLogger] or [WithStateChange], is an error.
 func (c *Client) NewProducer(opts ...ProducerOption) (*Producer, error) {
 	cfg, err := newProducerConfig(c.connector.cfg, opts)
-	if err != nil {
-		return nil, fmt.Errorf("new producer: %w", err)
-	}
-	if err := cfg.checkSameConnection(c.connector.cfg); err != nil {
+	if err = errors.Join(err, cfg.checkSameConnection(c.connector.cfg)); err != nil {
 		return nil, fmt.Errorf("new producer: %w", err)
 	}
 	if cfg.locate != nil {
@@ -93,9 +90,6 @@ func startProducer(connector *connector, cfg producerConfig) *Producer {
 		window:  make(semaphore, cfg.window),
 	}
 	p.opener.silenceTimeout = cfg.confirmTimeout
-	// By default, the opener translates channel exceptions into errors about a queue. A producer's channel
-	// exceptions are caused by messages, so leave them unchanged.
-	p.opener.classify = func(err error) error { return err }
 	p.tracker = newConfirmTracker(&p.cfg, !connector.dedicated, connector.scaleTimeout, p)
 	p.ctx, p.stop = context.WithCancel(connector.ctx)
 	p.closeCtx = p.ctx
@@ -112,9 +106,9 @@ func startProducer(connector *connector, cfg producerConfig) *Producer {
 // Test for the errors in this order, because an error can match more than one of them.
 //
 // If the connection is lost or the broker nacks the message, Publish retries until ctx is done or the
-// timeout set by [WithPublishTimeout] expires. An exchange nacks a message if any of its queues is full,
-// but the other queues receive a copy on every attempt. A nacked message that was published through an
-// exchange is therefore retried only a few times.
+// timeout set by [WithPublishTimeout] expires. An exchange nacks a message if any of its queues is full or
+// unavailable, but the other queues receive a copy on every attempt. A nacked message that was published
+// through an exchange is therefore retried only a few times.
 //
 // If the window is full, Publish first waits for a free slot. It always returns when ctx is done, even if
 // the broker is unresponsive.

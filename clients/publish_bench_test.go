@@ -79,7 +79,7 @@ func serveBenchmarkConn(conn net.Conn) {
 		case 1: // method
 			if m := binary.BigEndian.Uint32(payload); m != basicPublish {
 				ch := &fakeChannel{fakeConn: c, id: binary.BigEndian.Uint16(header[1:])}
-				_ = b.handleMethod(ch, m, payload[4:len(payload)-1])
+				b.handleMethod(ch, m, payload[4:len(payload)-1])
 			}
 		case 2: // content header
 			bodySize = binary.BigEndian.Uint64(payload[4:])

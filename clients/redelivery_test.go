@@ -124,13 +124,3 @@ func TestStreamKeepsItsFirstStartOffset(t *testing.T) {
 		require.Equal(t, want, o.resumeOffset(), "%v", from)
 	}
 }
-
-// Quorum queues support delayed retry since RabbitMQ 4.3. An unknown version is assumed to support it.
-func TestDelayedRetryByVersion(t *testing.T) {
-	for version, want := range map[string]bool{
-		"3.13.7": false, "4.0.5": false, "4.2.9": false, "4.3.0": true, "4.3.0-rc.1": true, "4.10.0": true,
-		"5.0.0": true, "": true, "unknown": true,
-	} {
-		require.Equal(t, want, supportsDelayedRetry(version), version)
-	}
-}

@@ -244,6 +244,7 @@ func (r *Requester) run() {
 		if err != nil {
 			continue // the login was refused, but an operator may fix that
 		}
+		r.opener.markConnected(next.Conn)
 		r.receive(next)
 		r.setChannel(nil, nil)
 		_ = next.Close(context.Background())
@@ -252,7 +253,7 @@ func (r *Requester) run() {
 		}
 		if r.ctx.Err() == nil {
 			// Record the channel as one that did useful work, and on which no call was pending.
-			r.opener.recordLoss(next.Conn, next.Cause(), true, false)
+			r.opener.recordLoss(next.Conn, channelError(next.Cause()), true, false)
 		}
 	}
 }

@@ -254,16 +254,14 @@ func TestQueueThatIsNotAvailableYet(t *testing.T) {
 	}
 }
 
-// An idle consumer checks its queue with basic.get (a probe) on a second channel. If the RabbitMQ user is
-// limited to one channel, the broker closes the connection at the first probe. The consumer must then
-// reconnect once and stop probing.
+// A consumer needs only one channel.
 func TestOneChannelAllowed(t *testing.T) {
 	b, stats := runConsumerFor(t, time.Hour, func(b *fakeBroker) {
 		b.limitChannels(1)
 		b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
 	}, succeed)
-	require.Equal(t, 2, b.connections(), "the first connection is closed for exceeding the limit")
-	require.EqualValues(t, 1, stats.Reconnects)
+	require.Equal(t, 1, b.connections())
+	require.EqualValues(t, 1, stats.Handled)
 }
 
 // A 30 s outage of a downstream service dead-letters no messages. Each message is retried a few times and
@@ -325,9 +323,13 @@ func TestDownstreamOutage(t *testing.T) {
 	}
 }
 
-// WithRetryByQueue requeues immediately only if the broker's version supports delayed retry.
+// WithRetryByQueue requeues immediately only if the broker's version supports delayed retry. An unknown
+// version is assumed to support it.
 func TestRetryByQueueDependsOnTheVersion(t *testing.T) {
-	for version, wantImmediate := range map[string]bool{"4.2.1": false, "4.3.0": true} {
+	for version, wantImmediate := range map[string]bool{
+		"3.13.7": false, "4.0.5": false, "4.2.9": false, "4.3.0": true, "4.3.0-rc.1": true, "4.10.0": true,
+		"5.0.0": true, "": true, "unknown": true,
+	} {
 		var requeuedAfter time.Duration
 		runConsumerFor(t, time.Minute, func(b *fakeBroker) {
 			b.version = version
@@ -349,36 +351,6 @@ func TestRetriesEndWithTheConsumer(t *testing.T) {
 	require.Empty(t, b.settlements())
 	require.NoError(t, stop())
 	require.Equal(t, []string{"1: requeue 1"}, b.settlements())
-}
-
-// An idle consumer probes less and less often, and returns to the initial interval after a delivery.
-func TestIdleConsumerProbesLessOften(t *testing.T) {
-	var probes []time.Duration
-	began := time.Time{}
-	runConsumerFor(t, 10*time.Minute, func(b *fakeBroker) {
-		began = time.Now()
-		b.afterSubscribe = func(c *fakeChannel) {
-			time.AfterFunc(5*time.Minute, func() { c.deliver(1, "m") })
-		}
-		b.onGet = func(*fakeChannel) bool {
-			probes = append(probes, time.Since(began))
-			return true
-		}
-	}, succeed)
-	// before counts the probes in the first minute after the consumer starts, and after counts those in the
-	// first minute after the delivery.
-	var before, after int
-	for _, probeTime := range probes {
-		if probeTime < time.Minute {
-			before++
-		}
-		if probeTime > 5*time.Minute && probeTime < 6*time.Minute {
-			after++
-		}
-	}
-	require.Less(t, len(probes), 60, "too many probes in ten minutes")
-	require.Greater(t, before, 4)
-	require.InDelta(t, before, after, 2)
 }
 
 // An acknowledgement timeout is reported as ErrDeliveryTimeout, whether the broker closes the channel or

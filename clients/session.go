@@ -52,6 +52,7 @@ func (p *Producer) run() {
 			}
 			continue
 		}
+		p.opener.markConnected(ch.Conn)
 		// Count a reconnect only if the connection has changed, and not for a new channel on the same connection.
 		if lastConn != nil && lastConn != ch.Conn {
 			p.countReconnect()
@@ -260,7 +261,9 @@ func (p *Producer) checkConfirmsLocked(s *session, now time.Time) {
 		s.Fail(errNoFirstConfirm)
 		p.wakeSender()
 	case confirmsOverdue:
-		s.ReportSilence(fmt.Errorf("%w: %w", ErrConfirmTimeout, transport.Timeout(waited)), waited)
+		cause := fmt.Errorf("%w: %w", ErrConfirmTimeout, transport.Timeout(waited))
+		s.Fail(cause)
+		s.Conn.ReportSilence(cause, waited)
 		p.wakeSender()
 	}
 }

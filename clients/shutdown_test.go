@@ -28,30 +28,6 @@ func TestLostAcknowledgementAtTheEnd(t *testing.T) {
 	require.ErrorContains(t, runWithLostConnections(t, 2, 10*time.Second, slow), wantErrText)
 }
 
-// A message whose acknowledgement was lost can come back through the probe that precedes the next
-// subscription. It has then been redelivered, even if Run ends before that subscription has been accepted.
-func TestLostAckIsRedeliveredToAProbe(t *testing.T) {
-	slow := func(context.Context, Delivery) error {
-		time.Sleep(200 * time.Millisecond)
-		return nil
-	}
-	_, stats := runConsumerFor(t, time.Second, func(b *fakeBroker) {
-		attachQueue(b, false).add("m")
-		b.onSubscribe = func(c *fakeChannel) bool {
-			if c.connNumber == 1 {
-				time.AfterFunc(100*time.Millisecond, func() { _ = c.Close() })
-			}
-			return c.connNumber == 1
-		}
-		b.beforeMethod = func(_ *fakeChannel, method uint32) {
-			if method == basicGet { // give the broker time to requeue the message
-				time.Sleep(10 * time.Millisecond)
-			}
-		}
-	}, slow)
-	require.EqualValues(t, 1, stats.AcksLost)
-}
-
 // If the connection is lost before a failed message can be requeued, Run does not return an error, because
 // the broker requeues the message anyway.
 func TestLostRejectionAtTheEnd(t *testing.T) {
@@ -88,28 +64,6 @@ func runWithLostConnections(t *testing.T, connections int, duration time.Duratio
 	return err
 }
 
-// Shutdown waits only briefly for the response to a probe, the basic.get with which an idle consumer checks
-// its queue. It has to wait, because the response can contain a message.
-func TestStopDuringAProbe(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		network := newMemoryNetwork()
-		b := serveFakeBroker(t, network.listen("broker:5672"), nil)
-		b.afterSubscribe = func(*fakeChannel) {}
-		probed := false
-		b.onGet = func(*fakeChannel) bool {
-			probed = true
-			return false
-		}
-		consumer, err := NewConsumer([]string{"amqp://user:password@broker:5672/"}, "q", succeed,
-			withNetwork(network), WithProbe(time.Second))
-		require.NoError(t, err)
-		began := time.Now()
-		require.NoError(t, consumer.Run(testContext(t, 1500*time.Millisecond)))
-		require.Less(t, time.Since(began), 1600*time.Millisecond+closeTimeout)
-		require.True(t, probed)
-	})
-}
-
 // A long connection name is truncated to fit into the consumer tag, without splitting a character.
 func TestLongConnectionName(t *testing.T) {
 	b := startFakeBroker(t, nil)
@@ -124,4 +78,19 @@ func TestLongConnectionName(t *testing.T) {
 	require.NoError(t, stop())
 	require.Equal(t, 1, b.connections())
 	require.True(t, utf8.ValidString(<-tags))
+}
+
+func TestShutdownOnAFrozenNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := startSlowBroker(t, nil)
+		attachQueue(b.fakeBroker, false).add("a")
+		c, err := NewConsumer([]string{b.uri()}, "q", succeed, withNetwork(b.network))
+		require.NoError(t, err)
+		stop := runInBackground(t, c)
+		synctest.Wait()
+		b.setDelay(time.Hour)
+		began := time.Now()
+		require.ErrorContains(t, stop(), "acknowledgements may have been lost")
+		require.LessOrEqual(t, time.Since(began), defaultHeartbeat*3/2)
+	})
 }

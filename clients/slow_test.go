@@ -2,6 +2,7 @@ package clients
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -24,13 +25,12 @@ type slowBroker struct {
 // that the broker sends, including the handshake, deliveries and heartbeats.
 var slowMethods = map[string][]uint32{
 	"everything": nil,
-	"queue":      {basicConsume, basicCancel, basicGet, basicPublish, queueDeclare},
+	"queue":      {basicConsume, basicCancel, basicPublish, queueDeclare},
 	"login":      {connectionStartOk, connectionOpen},
 	"open":       {channelOpen},
 	"setup":      {confirmSelect, basicQos},
 	"consume":    {basicConsume},
 	"cancel":     {basicCancel},
-	"get":        {basicGet},
 	"declare":    {queueDeclare},
 	"close":      {channelClose, connectionClose},
 }
@@ -122,7 +122,7 @@ func TestConsumersOnASlowBroker(t *testing.T) {
 				connections := b.connections()
 				time.Sleep(2 * time.Minute)
 				require.Equal(t, connections, b.connections(), "the consumer must stop reconnecting")
-				require.Equal(t, 1, b.openConnections(), "retired connections must be closed")
+				require.Equal(t, 1, b.openConnections(), "the dials that have lost must be closed")
 				require.NoError(t, stop())
 				acked, failed := q.counts()
 				require.Equal(t, 3*bursts, acked)
@@ -230,14 +230,29 @@ func TestFailoverAfterASlowPeriod(t *testing.T) {
 	forEachSlowBroker(t, func(t *testing.T, b *slowBroker) {
 		attachQueue(b.fakeBroker, false)
 		var isolated atomic.Int32 // connections up to this number cannot reach the queue
-		publish, get := b.onPublish, b.onGet
-		b.onGet = func(c *fakeChannel) bool { return c.connNumber > int(isolated.Load()) && get(c) }
+		publish := b.onPublish
 		b.onPublish = func(c *fakeChannel, tag uint64, m published) {
 			if c.connNumber > int(isolated.Load()) {
 				publish(c, tag, m)
 			}
 		}
-		c, err := NewConsumer([]string{b.uri()}, "q", succeed, withNetwork(b.network))
+		b.nodeName = func(int) string { return "a" }
+		b.majority = func() string {
+			if isolated.Load() > 0 {
+				return noMajority
+			}
+			return "a,b,c"
+		}
+		other := serveFakeBroker(t, b.network.listen("other:5672"), nil)
+		other.majority = func() string { return "b,c" }
+		other.afterSubscribe = func(*fakeChannel) {}
+		other.onAccept = func(*fakeConn) error { // the consumer must start on the slow node
+			if isolated.Load() == 0 {
+				return errors.New("not yet")
+			}
+			return nil
+		}
+		c, err := NewConsumer([]string{b.uri(), other.uri()}, "q", succeed, withNetwork(b.network))
 		require.NoError(t, err)
 		runInBackground(t, c)
 		p := newTestProducer(t, []string{b.uri()}, withNetwork(b.network), WithPublishTimeout(5*time.Minute))
@@ -257,7 +272,7 @@ func TestFailoverAfterASlowPeriod(t *testing.T) {
 	})
 }
 
-// A consumer leaves a frozen node as soon as heartbeats are missing, and closes that connection later.
+// A consumer leaves a frozen node as soon as heartbeats are missing.
 func TestConsumerLeavesAFrozenNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		frozen := startSlowBroker(t, nil)
@@ -287,7 +302,7 @@ func TestABusyLeaderGetsOneRequestAtATime(t *testing.T) {
 			attachQueue(b, false).add("a", "b")
 			b.beforeMethod = func(_ *fakeChannel, method uint32) {
 				switch method {
-				case basicConsume, basicGet:
+				case basicConsume:
 					busyUntil.Store(time.Now().Add(delay).UnixNano())
 					time.Sleep(delay + 20*time.Millisecond) // the response also needs a write to the log
 				case queueDeclare:
@@ -301,5 +316,37 @@ func TestABusyLeaderGetsOneRequestAtATime(t *testing.T) {
 		}, succeed)
 		require.EqualValues(t, 2, stats.Handled, delay)
 		require.EqualValues(t, 1, subscriptions.Load(), delay)
+	}
+}
+
+// After an idle hour, the slow confirms that preceded it extend the confirm timeout at most fivefold.
+func TestOldConfirmLatencyIsLimited(t *testing.T) {
+	for _, kind := range []string{"producer", "requester"} {
+		t.Run(kind, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := startSlowBroker(t, []uint32{basicPublish})
+				b.afterSubscribe = func(*fakeChannel) {}
+				client := b.client(t)
+				var send func()
+				if kind == "producer" {
+					p := newSharedProducer(t, client)
+					send = func() { _ = p.Publish(testContext(t, 13*time.Second), Message{}) }
+				} else {
+					r := client.NewRequester()
+					defer r.Close(t.Context())
+					send = func() { _, _ = r.Request(testContext(t, 13*time.Second), Message{}) }
+				}
+				for _, seconds := range []time.Duration{2, 3, 5, 9, 12} {
+					b.setDelay(seconds * time.Second)
+					send()
+				}
+				time.Sleep(time.Hour)
+				require.Equal(t, 1, b.connections())
+				b.setDelay(time.Minute)
+				send()
+				time.Sleep(time.Second)
+				require.Greater(t, b.connections(), 1)
+			})
+		})
 	}
 }

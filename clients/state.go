@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"cmp"
 	"log/slog"
 	"sync"
 	"time"
@@ -28,20 +29,11 @@ const (
 
 // String returns the name of the state in lower case.
 func (s State) String() string {
-	switch s {
-	case Disconnected:
-		return "disconnected"
-	case Connecting:
-		return "connecting"
-	case Connected:
-		return "connected"
-	case Blocked:
-		return "blocked"
-	case Closed:
-		return "closed"
-	default:
-		return "unknown"
+	names := map[State]string{
+		Disconnected: "disconnected", Connecting: "connecting", Connected: "connected",
+		Blocked: "blocked", Closed: "closed",
 	}
+	return cmp.Or(names[s], "unknown")
 }
 
 // StateChange describes a transition between two states.

@@ -1,7 +1,6 @@
 package clients
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"reflect"
@@ -157,79 +156,41 @@ const maxStreamDoublings = 16
 var errStalled = errors.New("the stream has new messages, but none are being delivered")
 
 // watchStream ends the subscription if the stream grows but delivers nothing, so that the consumer
-// resubscribes. It also disconnects from a node that cannot reach the stream's leader.
+// resubscribes. It returns when the subscription has ended or Run shuts down.
 //
 // RabbitMQ reads from a stream when the local replica signals that there is new data. If that replica is
 // replaced while the node is frozen or partitioned, the consumer is not attached to the new replica and
-// receives no more messages (observed on 4.3.6). To detect this, watchStream needs to know whether the
-// stream has new messages. Streams do not support basic.get, so it uses a passive declaration, which
-// queries the leader for the message count.
-func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
+// receives no more messages (observed on 4.3.6). A passive declaration reveals the stream's message count.
+func (c *Consumer) watchStream(sub *subscription) {
 	const unknownCount = -1
-	idleThreshold := streamCountInterval << min(c.streamStalls.Load(), maxStreamDoublings)
-	lastActivity := sub.lastActivity.Load()
 	previousCount := unknownCount // the message count at the previous check
-	pause := idleThreshold
-	leaderlessChecks := 0 // consecutive checks in which the leader was unreachable
 	for {
+		delivered := sub.delivered.Load()
 		select {
-		case <-sub.active.Done():
+		case <-sub.Done():
 			return
-		case <-time.After(max(sub.timeUntilIdle(idleThreshold), pause)):
+		case <-sub.run.ctx.Done():
+			return
+		case <-time.After(streamCountInterval << min(c.streamStalls.Load(), maxStreamDoublings)):
 		}
-		pause = time.Second
-		if activity := sub.lastActivity.Load(); activity != lastActivity {
-			lastActivity = activity
-			previousCount = unknownCount
-			idleThreshold = streamCountInterval
+		if sub.delivered.Load() > 0 {
 			c.streamStalls.Store(0)
 		}
-		if sub.timeUntilIdle(idleThreshold) > 0 || sub.Conn.IsBlocked() || sub.Conn.IsFull() {
+		if sub.delivered.Load() != delivered || sub.unsettled.Load() > 0 || sub.Conn.IsBlocked() {
+			previousCount = unknownCount
 			continue
 		}
-
-		messages, err := c.countMessages(ctx, sub)
-		succeeded := c.finishProbe(sub, err)
-		if c.probeRefused.Load() {
-			return
-		}
-		if !succeeded || sub.active.Err() != nil || sub.Conn.IsBlocked() {
-			continue
-		}
-
-		if previousCount != unknownCount && messages > previousCount && sub.lastActivity.Load() == lastActivity {
+		q, err := sub.inspect()
+		switch {
+		case err != nil:
+			sub.Fail(err)
+		case q.Messages == 0 && (previousCount > 0 || delivered > 0):
+			// There is no leader, or a new leader has not counted the messages yet.
+		case previousCount != unknownCount && q.Messages > previousCount && sub.delivered.Load() == delivered:
 			c.streamStalls.Add(1)
 			sub.Fail(errStalled)
-			return
+		default:
+			previousCount = q.Messages
 		}
-		pause = idleThreshold
-		// A count of zero means that there is no leader, or that a new leader has not counted the messages yet.
-		if messages == 0 && (previousCount > 0 || sub.healthy.Load()) {
-			leaderlessChecks++
-			if leaderlessChecks == 2 {
-				c.failOver(ctx, sub, errNoLeader, streamCountInterval)
-				return
-			}
-			continue
-		}
-		previousCount = messages
-		leaderlessChecks = 0
 	}
-}
-
-// countMessages queries the number of messages in the stream, using a temporary channel. The result is 0 if
-// the node cannot reach the stream's leader.
-func (c *Consumer) countMessages(ctx context.Context, sub *subscription) (int, error) {
-	timeout, err := c.beginProbe(ctx, sub)
-	if err != nil {
-		return 0, err
-	}
-	defer sub.closeProbeChannel(ctx)
-	const operation = "count the messages in"
-	stop := c.watch(sub, operation+" "+c.queue, sub.extend(timeout), timeout)
-	defer stop()
-	began := time.Now()
-	q, err := c.declarePassive(ctx, sub.probeChannel, operation)
-	sub.queueLatency = time.Since(began)
-	return q.Messages, err
 }

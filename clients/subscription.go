@@ -2,6 +2,7 @@ package clients
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,111 +12,174 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// subscription is a channel with an active basic.consume. While no deliveries arrive, the Consumer sends
-// probes, which are basic.get requests that check that the queue is still available.
+// subscription is the channel on which a consumer sends basic.consume.
 //
-// A subscription is never closed because a response is overdue. The queue may only be slow, and would count a
-// failed delivery for every message that it has assigned to the subscription. Instead, the subscription is
-// retired: the Consumer starts a replacement (see failOver), and the retired subscription waits for its
-// response, handles the messages that it receives, and is then closed. See Consumer.serve.
+// Its calls have no deadline until the consumer shuts down. The queue may only be slow, and closing the
+// channel would count as a failed delivery of every message that the queue has assigned to it.
+// If the node is the cause, a nodeWatch or the load balancer ends the connection.
 type subscription struct {
 	*transport.Channel
-	tag      string          // the consumer tag
-	isStream bool            // whether the queue is a stream
-	runCtx   context.Context // done when Consumer.Run shuts down
-	healthy  atomic.Bool     // whether a message has arrived or a probe has succeeded
+	queue   string
+	tag     string
+	run     *consumerRun
+	offsets *streamOffsets  // nil unless the queue is a stream
+	callCtx context.Context // done when calls should stop waiting for the broker; see supervise
 
-	subscribed chan struct{}   // closed when the broker has accepted basic.consume
-	active     context.Context // cancelled, with the cause, when the subscription is retired or Run shuts down
-	deactivate context.CancelCauseFunc
-	responsive atomic.Bool   // true from basic.consume-ok or a delivery until the subscription is retired
-	settled    chan struct{} // signalled when unsettled reaches zero
-	finished   chan struct{} // closed when the channel has been closed
-
-	probeChannel *transport.Channel // the channel for probes, or nil
-	probePending atomic.Bool        // whether a probe is in progress or has failed
-	leaderMisses int                // probes that ended with errSilentLeader since the last successful probe
-	queueLatency time.Duration      // how long the queue took to answer the latest basic.consume or basic.get
-
-	unsettled    atomic.Int64        // deliveries that have not been acknowledged or rejected yet
-	lastActivity transport.Timestamp // when markActive was last called
-	lastDelivery transport.Timestamp // the time of the last delivery
-	steadyFlow   atomic.Bool         // see beginDelivery; each probe resets it
-	acksLost     atomic.Int64        // handled messages that could not be acknowledged
+	accepted  atomic.Bool   // whether the broker has accepted basic.consume
+	delivered atomic.Int64  // the number of deliveries
+	unsettled atomic.Int64  // deliveries that have not been acknowledged or rejected yet
+	settled   chan struct{} // signalled when unsettled reaches zero
+	drained   chan struct{} // closed when no more deliveries arrive
 
 	limitMu     sync.Mutex // held while the queue's arguments are read; see Consumer.needsProtection
 	limitKnown  bool       // whether the broker has answered the request for the arguments
 	limitStated bool       // whether they contain a delivery limit or a dead-letter exchange
-
-	mu        sync.Mutex
-	retries   map[*time.Timer]func() // failed messages that are waiting to be requeued
-	flushed   bool                   // whether flushRetries has been called
-	unhandled []amqp.Delivery        // messages that no handler took because Run is shutting down
 }
 
-// retire makes the Consumer replace the subscription. A subscription to a stream ends immediately, because a
-// stream has no delivery limit, and the replacement reads the same messages again.
-func (sub *subscription) retire(cause error) {
-	if sub.isStream {
-		sub.Fail(cause)
+// supervise returns when the subscription should stop waiting for the broker, because the channel has ended
+// or the shutdown has taken too long.
+func (sub *subscription) supervise(shutdownTimeout time.Duration) {
+	select {
+	case <-sub.Done():
+		return
+	case <-sub.run.ctx.Done():
 	}
-	sub.responsive.Store(false)
-	sub.deactivate(cause)
-}
-
-// holdsMessages reports whether a delivery is being processed, or has to be returned during the shutdown.
-func (sub *subscription) holdsMessages() bool {
-	sub.mu.Lock()
-	defer sub.mu.Unlock()
-	return sub.unsettled.Load() > 0 || len(sub.unhandled) > 0
-}
-
-// awaitSettled waits until every delivery has been settled, the channel has ended, or stop is closed.
-func (sub *subscription) awaitSettled(stop <-chan struct{}) {
-	for sub.unsettled.Load() > 0 {
+	select {
+	case <-sub.Done():
+		return
+	case <-time.After(closeTimeout):
+	}
+	expired := time.After(shutdownTimeout)
+	silent := sub.Conn.Silent()
+	for sub.accepted.Load() {
 		select {
-		case <-sub.settled:
 		case <-sub.Done():
 			return
-		case <-stop:
+		case <-expired:
 			return
+		case <-silent:
+			// The node is probably frozen, so keep waiting only if that can prevent failed deliveries.
+			if sub.unsettled.Load() == 0 {
+				return
+			}
+			silent = nil
 		}
 	}
 }
 
-// awaitRetirement waits until the subscription has to be replaced, and returns the reason. If the channel has
-// ended, it also waits until the channel is closed, so that its messages are back in the queue and the
-// position in a stream is final.
-func (sub *subscription) awaitRetirement() error {
-	<-sub.active.Done()
-	if sub.IsDone() {
+// consume sends basic.consume and waits for the response.
+func (sub *subscription) consume(exclusive bool, arguments amqp.Table) (<-chan amqp.Delivery, error) {
+	sub.Protect()
+	deliveries, err := transport.Await(sub.callCtx, sub.Channel, "consume "+sub.queue,
+		func() (<-chan amqp.Delivery, error) {
+			return sub.Consume(sub.queue, sub.tag, false, exclusive, false, false, arguments)
+		})
+	sub.accepted.Store(err == nil)
+	return deliveries, err
+}
+
+// cancelAtShutdown sends basic.cancel when Run shuts down, unless the channel ends first.
+func (sub *subscription) cancelAtShutdown() {
+	select {
+	case <-sub.Done():
+	case <-sub.run.ctx.Done():
+		err := sub.Call(sub.callCtx, "cancel the consumer", func() error { return sub.Cancel(sub.tag, false) })
+		if err != nil {
+			sub.Fail(err)
+		}
+	}
+}
+
+// deliver passes deliveries to the handler pool until the consumer has been cancelled or the channel ends. It
+// calls onFirst for the first delivery, and returns the deliveries that no handler took during the shutdown.
+// If those were requeued before the consumer has been cancelled, the queue would deliver them again.
+func (sub *subscription) deliver(deliveries <-chan amqp.Delivery, onFirst func()) []amqp.Delivery {
+	defer close(sub.drained)
+	var unhandled []amqp.Delivery
+	for !sub.IsDone() {
 		select {
-		case <-sub.finished:
-		case <-sub.runCtx.Done():
+		case <-sub.Done():
+		case d, ok := <-deliveries:
+			if !ok {
+				if sub.run.ctx.Err() == nil && !sub.IsClosed() {
+					sub.Fail(sub.cancellationError())
+				}
+				return unhandled
+			}
+			if sub.delivered.Add(1) == 1 {
+				onFirst()
+			}
+			if !sub.dispatch(d) {
+				unhandled = append(unhandled, d)
+			}
 		}
 	}
-	return context.Cause(sub.active)
+	return unhandled
 }
 
-// markActive restarts the subscription's idle time, for example after a delivery or a successful probe.
-func (sub *subscription) markActive() { sub.lastActivity.Touch() }
-
-// steadyFlowInterval is the maximum time between two deliveries that still counts as a steady flow.
-const steadyFlowInterval = 250 * time.Millisecond
-
-// beginDelivery records that a delivery has been received and is being processed. It sets steadyFlow to
-// whether this delivery came within steadyFlowInterval of the previous one.
-func (sub *subscription) beginDelivery() {
-	sub.steadyFlow.Store(sub.lastDelivery.Since() < steadyFlowInterval)
-	sub.lastDelivery.Touch()
-	sub.responsive.Store(true)
+// dispatch passes a delivery to the handler pool, unless the channel ends first. It returns false if the
+// delivery has to be requeued, because Run is shutting down.
+func (sub *subscription) dispatch(d amqp.Delivery) bool {
+	sub.Conn.MarkHealthy()
 	sub.unsettled.Add(1)
-	sub.markActive()
+	if sub.offsets != nil {
+		sub.offsets.begin(headerInt(d.Headers[streamOffsetKey]))
+	}
+	return sub.submit(job{sub: sub, delivery: d}) || sub.run.ctx.Err() == nil
+}
+
+// submit waits until a worker has taken a job. It returns false if the channel ends or Run shuts down first.
+func (sub *subscription) submit(j job) bool {
+	if sub.run.ctx.Err() != nil {
+		return false
+	}
+	select {
+	case sub.run.pool.jobs <- j:
+		return true
+	case <-sub.Done():
+	case <-sub.run.ctx.Done():
+	}
+	return false
+}
+
+// cancellationError determines why the broker cancelled the consumer. Since RabbitMQ 4.3, a quorum queue
+// cancels a consumer that does not acknowledge a delivery in time. That is assumed to be the cause if there
+// are unacknowledged deliveries and the queue still exists.
+func (sub *subscription) cancellationError() error {
+	unsettled := sub.unsettled.Load()
+	if unsettled == 0 {
+		return ErrCancelled
+	}
+	if _, err := sub.inspect(); err != nil {
+		return ErrCancelled
+	}
+	return fmt.Errorf("%w: %w with %d unacknowledged deliveries", ErrDeliveryTimeout, ErrCancelled, unsettled)
+}
+
+// inspect declares the queue passively and returns its state.
+func (sub *subscription) inspect() (amqp.Queue, error) {
+	return transport.Await(sub.callCtx, sub.Channel, "inspect "+sub.queue, func() (amqp.Queue, error) {
+		return sub.QueueDeclarePassive(sub.queue, true, false, false, false, nil)
+	})
+}
+
+// scheduleRetry calls retry after the given delay, or as soon as no more deliveries arrive.
+func (sub *subscription) scheduleRetry(delay time.Duration, retry func()) {
+	if delay <= 0 {
+		retry()
+		return
+	}
+	go func() {
+		select {
+		case <-time.After(delay):
+		case <-sub.drained:
+		}
+		retry()
+	}()
 }
 
 // endDelivery records that a delivery has been processed.
 func (sub *subscription) endDelivery() {
-	sub.markActive()
 	if sub.unsettled.Add(-1) == 0 {
 		select {
 		case sub.settled <- struct{}{}:
@@ -124,50 +188,17 @@ func (sub *subscription) endDelivery() {
 	}
 }
 
-// timeUntilIdle returns how much longer the subscription must stay inactive to have been idle for the given
-// duration. The result is zero or negative if it has already been idle for that long. Idle time does not
-// begin while a delivery is being processed.
-func (sub *subscription) timeUntilIdle(idleDuration time.Duration) time.Duration {
-	if sub.unsettled.Load() > 0 {
-		return idleDuration
-	}
-	return idleDuration - sub.lastActivity.Since()
-}
-
-// scheduleRetry calls f after the given delay, or immediately if flushRetries has been called.
-func (sub *subscription) scheduleRetry(delay time.Duration, f func()) {
-	sub.mu.Lock()
-	if sub.flushed || delay <= 0 {
-		sub.mu.Unlock()
-		f()
-		return
-	}
-	defer sub.mu.Unlock()
-	if sub.retries == nil {
-		sub.retries = make(map[*time.Timer]func())
-	}
-	var timer *time.Timer
-	timer = time.AfterFunc(delay, func() {
-		sub.mu.Lock()
-		_, waiting := sub.retries[timer]
-		delete(sub.retries, timer)
-		sub.mu.Unlock()
-		if waiting {
-			f()
+// awaitSettled waits until every delivery has been settled, the channel has ended, or the shutdown times out.
+func (sub *subscription) awaitSettled() {
+	for sub.unsettled.Load() > 0 {
+		select {
+		case <-sub.settled:
+		case <-sub.Done():
+			return
+		case <-sub.callCtx.Done():
+			return
+		case <-sub.run.pool.timedOut:
+			return
 		}
-	})
-	sub.retries[timer] = f
-}
-
-// flushRetries runs all scheduled retries now, and makes future retries run without a delay.
-func (sub *subscription) flushRetries() {
-	sub.mu.Lock()
-	retries := sub.retries
-	sub.retries = nil
-	sub.flushed = true
-	sub.mu.Unlock()
-	for timer, f := range retries {
-		timer.Stop()
-		f()
 	}
 }

@@ -3,6 +3,7 @@ package clients
 import (
 	"fmt"
 	"math"
+	"reflect"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -144,21 +145,11 @@ func checkFinite(v float64) error {
 
 // headerInt returns the value of an integer header of any size, or 0 if the value is not an integer.
 func headerInt(value any) int64 {
-	switch v := value.(type) {
-	case int64:
-		return v
-	case int32:
-		return int64(v)
-	case int16:
-		return int64(v)
-	case int8:
-		return int64(v)
-	case uint8:
-		return int64(v)
-	case uint16:
-		return int64(v)
-	case uint32:
-		return int64(v)
+	switch v := reflect.ValueOf(value); {
+	case v.CanInt():
+		return v.Int()
+	case v.CanUint():
+		return int64(v.Uint())
 	default:
 		return 0
 	}

@@ -285,7 +285,7 @@ func printProducerSummary(out io.Writer, s *traffic.Summary) error {
 	row("requested", s.Requested)
 	row("= confirmed", s.Confirmed)
 	row("+ returned (unroutable)", s.Returned)
-	row("+ nacked (queue full)", s.Nacked)
+	row("+ nacked (a queue is unavailable or full)", s.Nacked)
 	row("+ refused (channel exception)", s.ChannelExceptions)
 	row("+ unconfirmed (outcome unknown)", s.Unconfirmed)
 	row("+ not published", s.NotPublished)

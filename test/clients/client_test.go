@@ -242,27 +242,35 @@ func countInto(count *atomic.Int64) Handler {
 	}
 }
 
-// On a queue with a single active consumer, the second consumer waits until the first one stops. The
-// periodic health checks that WithProbe enables must not change which consumer is active.
+// On a queue with a single active consumer, the second consumer handles nothing until the first one stops,
+// even while the first is busy and messages are waiting.
 //
 //cluster:shared
 func TestSingleActiveConsumer(t *testing.T) {
-	uri := readOutputs(t).AMQPURL
-	c := newClusterClient(t, []string{uri})
-	queue := declareForTest(t, c, Queue{Arguments: map[string]any{"x-single-active-consumer": true}})
-	var first, second atomic.Int64
-	stopFirst := runConsumer(t, c, queue, countInto(&first),
-		WithProbe(200*time.Millisecond))
-	publishAll(t, uri, queue, "1")
-	eventually(t, func() bool { return first.Load() == 1 }, "the first message should be handled")
-	runConsumer(t, c, queue, countInto(&second),
-		WithProbe(200*time.Millisecond))
-	require.Never(t, func() bool { return second.Load() > 0 }, time.Second, 100*time.Millisecond)
-	publishAll(t, uri, queue, "2", "3")
-	eventually(t, func() bool { return first.Load() == 3 }, "the first consumer should be active")
-	require.NoError(t, stopFirst())
-	publishAll(t, uri, queue, "4")
-	eventually(t, func() bool { return second.Load() == 1 }, "the second consumer should take over")
+	const messages = 20
+	urls := readOutputs(t).AMQPURLs
+	for _, kind := range []QueueType{Quorum, Classic} {
+		t.Run(string(kind), func(t *testing.T) {
+			c := newClusterClient(t, urls)
+			queue := declareForTest(t, c,
+				Queue{Type: kind, Arguments: map[string]any{"x-single-active-consumer": true}})
+			var first, second atomic.Int64
+			stopFirst := runConsumer(t, c, queue, func(context.Context, Delivery) error {
+				time.Sleep(100 * time.Millisecond)
+				first.Add(1)
+				return nil
+			}, WithPrefetch(1))
+			publishAll(t, urls[0], queue, "first")
+			eventually(t, func() bool { return first.Load() == 1 }, "the first message should be handled")
+			startConsumer(t, urls, queue, countInto(&second), WithProbe(50*time.Millisecond))
+			publishAll(t, urls[0], queue, make([]string, messages)...)
+			eventually(t, func() bool { return first.Load()+second.Load() == 1+messages }, "all should be handled")
+			require.Zero(t, second.Load())
+			require.NoError(t, stopFirst())
+			publishAll(t, urls[0], queue, "last")
+			eventually(t, func() bool { return second.Load() == 1 }, "the second consumer should take over")
+		})
+	}
 }
 
 // While an exclusive consumer is running, other consumers wait. They take over when it stops.

@@ -292,9 +292,8 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	leaderURL := outputs.AMQPURLs[0]
 	queue := declareQueue(t, leaderURL, map[string]any{
 		"x-queue-leader-locator": "client-local",
-		// A low limit makes repeated subscriptions drop messages quickly. With a limit of 20, the outage
-		// would have to be longer.
-		"x-delivery-limit": 2 * consumers,
+		// With this limit, two dead consumers are enough to drop a message.
+		"x-delivery-limit": 1,
 	})
 	bodies := []string{"a", "b", "c", "d", "e"}
 	publishAll(t, leaderURL, queue, bodies...)
@@ -325,14 +324,13 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	}
 }
 
-// An outage costs a plain client that stays subscribed no deliveries. Warren's consumers give up their
-// subscriptions when their probes get no response, or lose them with their connections. The failed deliveries
-// that their new attempts cause must not grow with the number of consumers.
+// An outage costs a plain client that stays subscribed no deliveries. If Warren's consumers lose their
+// connections, the failed deliveries of their new attempts must not grow with the number of consumers.
 //
 //cluster:shared
 //cluster:long
 func TestOutageWithManyConsumersDropsNothing(t *testing.T) {
-	// A message fails once with its subscription, and once with a probe. The rest is a margin.
+	// A message can fail once with its subscription. The rest is a margin.
 	const lowLimit = 4
 	outputs := readOutputs(t)
 	leaderURL := outputs.AMQPURLs[0]

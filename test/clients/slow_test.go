@@ -40,7 +40,6 @@ func TestSlowBrokerLosesNothing(t *testing.T) {
 		for name, kind := range map[string]consumerKind{
 			"quorum":        quorum,
 			"single-active": singleActive,
-			"no-probes":     {quorum.arguments, []ConsumerOption{WithProbe(0)}},
 			"classic":       {amqp.Table{"x-queue-type": "classic"}, nil},
 			"exclusive":     {amqp.Table{"x-queue-type": "classic"}, []ConsumerOption{WithExclusive()}},
 			"stream":        {amqp.Table{"x-queue-type": "stream"}, []ConsumerOption{WithStreamOffset("first")}},
@@ -60,7 +59,7 @@ type consumerKind struct {
 }
 
 // delayCheckouts is an Erlang expression that makes the leader of a queue sleep before every checkout
-// command, which is what basic.consume, basic.cancel and basic.get send. It takes the name of the queue and
+// command, which is what basic.consume and basic.cancel send. It takes the name of the queue and
 // the delay in milliseconds.
 const delayCheckouts = `
 {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, <<%q>>)),

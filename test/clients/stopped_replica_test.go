@@ -57,8 +57,7 @@ func TestConsumersResumeWhenAStoppedReplicaIsRepaired(t *testing.T) {
 		defer mu.Unlock()
 		return len(handled)
 	}
-	// Probes are disabled, because basic.get is answered by the leader and could fetch a message.
-	stalled, _ := startConsumer(t, []string{followerURL}, queue, handle, WithPrefetch(prefetch), WithProbe(0))
+	stalled, _ := startConsumer(t, []string{followerURL}, queue, handle, WithPrefetch(prefetch))
 	startConsumer(t, []string{leaderURL}, queue, handle)
 	ch := dialBroker(t, leaderURL)
 	eventually(t, func() bool {

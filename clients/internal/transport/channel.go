@@ -12,9 +12,6 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// closeReasonTimeout is how long FailWithCloseReason waits for amqp091-go to report why the channel closed.
-const closeReasonTimeout = 2 * time.Second
-
 // Channel is an AMQP channel. It ends when the channel or its connection fails.
 type Channel struct {
 	*amqp.Channel
@@ -27,30 +24,26 @@ type Channel struct {
 	cancel         context.CancelCauseFunc
 	protected      atomic.Bool // see Protect
 	listeners      sync.WaitGroup
-	release        func() // removes the channel from the connection's counts of channels and users
+	release        func() // removes the channel from the connection's count
 }
 
 // Open opens a channel, which counts as one user of the connection until it is closed. If a later call on
-// the channel has not completed when its context is done, the connection may be retired. silenceTimeout is
+// the channel has not completed when its context is done, the connection may be aborted. silenceTimeout is
 // how recently the connection must have received a response in order to be kept for its other users after
-// such a call has timed out. See retireIfUnresponsive for the full rules.
+// such a call has timed out. See abortIfUnresponsive for the full rules.
 func (c *Conn) Open(ctx context.Context, silenceTimeout time.Duration) (*Channel, error) {
 	if err := c.channelLimit.check(int(c.channels.Add(1))); err != nil {
 		c.channels.Add(-1)
 		return nil, fmt.Errorf("open a channel: %w", err)
 	}
-	// Count the channel as a user before it is open. If the caller gives up while one other channel is open,
-	// retireIfUnresponsive then sees two users, and does not mistake the other channel for the caller's own.
-	removeUser := c.addUser()
 	release := sync.OnceFunc(func() {
 		if !c.amqp.IsClosed() { // ChannelLimit.learn needs the count at the time the connection closed
 			c.channels.Add(-1)
 		}
-		removeUser()
 	})
-	giveUp := func(cause error) bool { return c.retireIfUnresponsive(cause, silenceTimeout) }
+	giveUp := func(cause error) bool { return c.abortIfUnresponsive(cause, silenceTimeout) }
 	began := time.Now()
-	opened, err := await(ctx, c.retired, "open a channel", giveUp, func() (*amqp.Channel, error) {
+	opened, err := await(ctx, "open a channel", giveUp, func() (*amqp.Channel, error) {
 		opened, err := c.amqp.Channel()
 		if err == nil && ctx.Err() != nil { // the caller has already given up
 			return nil, errors.Join(ctx.Err(), opened.Close())
@@ -66,22 +59,9 @@ func (c *Conn) Open(ctx context.Context, silenceTimeout time.Duration) (*Channel
 	ch.ctx, ch.cancel = context.WithCancelCause(context.Background())
 	// When the connection fails, amqp091-go closes its channels with the connection's error.
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
-	stop := context.AfterFunc(c.retired, func() {
-		if !ch.protected.Load() {
-			ch.Fail(c.Cause())
-		}
-	})
-	ch.Listen(func() {
-		defer stop()
-		ch.Fail(closeReason(<-closed))
-	})
+	ch.Listen(func() { ch.Fail(closeReason(<-closed)) })
 	return ch, nil
 }
-
-// IsFull reports whether the connection has reached the broker's channel limit, if that limit is known.
-// Opening another channel would then close the connection, so callers check this before opening an optional
-// channel.
-func (c *Conn) IsFull() bool { return c.channelLimit.isReached(int(c.channels.Load())) }
 
 // Listen runs f in a goroutine that Close waits for. f must receive from an amqp091-go notification channel
 // until that Go channel is closed, which happens when the AMQP channel or the connection closes. If f
@@ -99,7 +79,7 @@ func (ch *Channel) IsDone() bool { return ch.ctx.Err() != nil }
 // the connection did, Cause returns the connection's more specific cause.
 func (ch *Channel) Cause() error {
 	cause := context.Cause(ch.ctx)
-	if errors.Is(cause, amqp.ErrClosed) && ch.Conn.IsDone() {
+	if (errors.Is(cause, amqp.ErrClosed) || errors.Is(cause, errLost)) && ch.Conn.IsDone() {
 		return ch.Conn.Cause()
 	}
 	return cause
@@ -107,26 +87,30 @@ func (ch *Channel) Cause() error {
 
 // Fail marks the channel as ended, without telling the broker. The channel must still be closed. Only the
 // first cause is recorded.
-func (ch *Channel) Fail(cause error) { ch.cancel(cause) }
+func (ch *Channel) Fail(cause error) {
+	ch.cancel(cause)
+	if ch.protected.Swap(false) && ch.Conn.protected.Add(-1) == 0 && ch.Conn.IsSilent() {
+		ch.Conn.Abort(ErrNoHeartbeat)
+	}
+}
 
-// ReportSilence ends a channel that has received no response for the given duration, and then calls
-// [Conn.ReportSilence].
-func (ch *Channel) ReportSilence(cause error, silence time.Duration) (ended bool) {
-	ch.Fail(cause)
-	return ch.Conn.ReportSilence(cause, silence)
+// Protect keeps timeouts from ending the connection until the channel has ended. Call it once, before asking
+// a queue for messages. A timeout does not prove that the broker has failed, and closing the connection would
+// count as a failed delivery of every message on the channel, including those that are still on their way.
+func (ch *Channel) Protect() {
+	ch.Conn.protected.Add(1)
+	ch.protected.Store(true)
 }
 
 // FailWithCloseReason is like Fail, for use after an amqp091-go call has failed with err. It first waits for
 // the close notification, whose reason is more useful than the call's own error, which is often just "not
-// open". If no notification arrives within closeReasonTimeout, it retires the whole connection.
+// open". If no notification arrives within closeTimeout, it calls [Conn.ReportSilence].
 func (ch *Channel) FailWithCloseReason(err error) {
-	timer := time.NewTimer(closeReasonTimeout)
-	defer timer.Stop()
 	select {
 	case <-ch.Done():
 	case <-ch.Conn.Done():
-	case <-timer.C:
-		ch.Conn.retire(err)
+	case <-time.After(closeTimeout):
+		ch.Conn.ReportSilence(err, closeTimeout)
 	}
 	ch.Fail(err)
 }
@@ -136,13 +120,9 @@ func (ch *Channel) FailWithCloseReason(err error) {
 func Await[T any](ctx context.Context, ch *Channel, operation string, call func() (T, error)) (T, error) {
 	giveUp := func(cause error) bool {
 		ch.Fail(cause)
-		return ch.Conn.retireIfUnresponsive(cause, ch.silenceTimeout)
+		return ch.Conn.abortIfUnresponsive(cause, ch.silenceTimeout)
 	}
-	retired := ch.Conn.retired
-	if ch.protected.Load() {
-		retired = context.Background()
-	}
-	return await(ctx, retired, operation, giveUp, call)
+	return await(ctx, operation, giveUp, call)
 }
 
 // Call runs an amqp091-go call, and stops waiting for it when ctx is done. The call must not write to
@@ -163,9 +143,8 @@ func (ch *Channel) Close(ctx context.Context) error {
 // waits for the channel's goroutines to exit. It returns an error unless the broker completed the handshake.
 func (ch *Channel) CloseWithoutTimeout(ctx context.Context) error {
 	defer ch.release()
-	defer ch.unprotect()
 	err := errors.New("the channel was lost")
-	if !ch.Conn.isAborted() && !ch.IsClosed() {
+	if ch.IsStillOpen() {
 		err = ch.Call(ctx, "close the channel", ch.Channel.Close)
 	}
 	if !ch.IsStillOpen() {
@@ -178,7 +157,7 @@ func (ch *Channel) CloseWithoutTimeout(ctx context.Context) error {
 // IsStillOpen reports whether the channel is still open after Close, because the broker did not respond and
 // the connection was kept for its other users. Outstanding publisher confirms then complete only when the
 // connection ends.
-func (ch *Channel) IsStillOpen() bool { return !ch.IsClosed() && !ch.Conn.isAborted() }
+func (ch *Channel) IsStillOpen() bool { return !ch.IsClosed() && !ch.Conn.IsDone() }
 
 // limitTTL is how long a learned channel limit is trusted, since an operator may raise it.
 const limitTTL = 5 * time.Minute
@@ -190,13 +169,6 @@ type ChannelLimit struct {
 	mu        sync.Mutex
 	limit     int // 0 if unknown
 	learnedAt time.Time
-}
-
-// isReached reports whether the given number of channels has reached the known limit.
-func (l *ChannelLimit) isReached(channels int) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.limit > 0 && channels >= l.limit
 }
 
 // learn records the limit if cause shows that a connection was closed for having too many channels.

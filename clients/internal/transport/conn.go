@@ -2,14 +2,12 @@
 // amqp091-go does not accept contexts. In this package, every call returns when its context is done, if
 // necessary by closing the socket.
 //
-// A channel or a connection has ended when its Done channel is closed. Four verbs end one:
+// A channel or a connection has ended when its Done channel is closed. Three verbs end one:
 //
 //   - Close performs the AMQP closing handshake, and releases the resources. Every channel and connection is
 //     eventually closed, even if it has already ended in another way.
 //   - Fail ends a channel for its user, and sends nothing to the broker.
 //   - Abort ends a connection and closes its socket at once.
-//   - retire ends a connection, but delays the abort until its protected channels have been closed (see
-//     [Channel.Protect]).
 package transport
 
 import (
@@ -28,6 +26,16 @@ import (
 // closeTimeout is the timeout for closing a channel or a connection, unless the broker is slow.
 const closeTimeout = 2 * time.Second
 
+// Patience is the limit for every wait in which a broker that is only slow must not be given up: a handshake,
+// the setup of a channel, a write, and the heartbeats of a connection with protected channels. Heartbeats and
+// confirms reveal a failed broker much sooner. The value equals RabbitMQ's default heartbeat timeout.
+const Patience = time.Minute
+
+var errLost = errors.New("connection lost")
+
+// ErrNoHeartbeat is the cause of a connection that has ended because heartbeats were missing.
+var ErrNoHeartbeat = errors.New("connection lost: no heartbeat was received")
+
 // FrameOverhead is the number of bytes in a content header frame that are not available for message
 // properties: 8 bytes of framing and 14 bytes of header fields.
 const FrameOverhead = 8 + 14
@@ -43,25 +51,20 @@ type Conn struct {
 	amqp         *amqp.Connection
 	socket       *socket
 	shared       bool            // whether it is meant for several users, and stays open without any
-	users        atomic.Int32    // callers of Open that have not closed their channel yet
-	channels     atomic.Int32    // channels that are open or being opened
+	channels     atomic.Int32    // channels that are open or being opened, each of which has one user
+	protected    atomic.Int32    // channels that are protected; see Channel.Protect
 	channelLimit *ChannelLimit   // the broker's limit on channels
-	lastResponse Timestamp       // when the broker last responded to any user
-	healthy      atomic.Bool     // whether MarkHealthy has been called
+	lastResponse Timestamp       // when MarkHealthy was last called
+	lastDoubt    Timestamp       // when the connection was opened, or was last kept despite a timeout
 	openSlots    chan struct{}   // a semaphore that limits concurrent attempts to open a channel
 	ctx          context.Context // cancelled, with the cause, when the connection ends
 	cancel       context.CancelCauseFunc
-	retired      context.Context // cancelled if the connection ends but stays open for protected channels
-	markRetired  context.CancelCauseFunc
-	aborted      context.Context // cancelled when the socket is closed
-	markAborted  context.CancelFunc
-	heartbeats   context.Context // see Heartbeats
-	markSilent   context.CancelFunc
 	// listeners tracks the goroutines that receive amqp091-go's close and blocked notifications.
 	listeners sync.WaitGroup
 
 	mu              sync.Mutex
-	protected       int // the number of protected channels
+	lastCheck       time.Time     // see ClaimCheck
+	silent          chan struct{} // see Silent
 	blocking        Blocking
 	blockingChanged chan struct{} // closed when blocking changes
 }
@@ -74,17 +77,13 @@ type Blocking struct {
 }
 
 func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
-	// The socket records the time of each read only so that dialing can detect a silent endpoint. The
-	// handshake is complete, so turn that off.
-	s.lastRead.Store(nil)
 	c := &Conn{
 		Endpoint: e, amqp: conn, socket: s, shared: cfg.Shared, channelLimit: cfg.Channels,
 		openSlots: make(chan struct{}, maxOpening), blockingChanged: make(chan struct{}), Latency: &s.latency,
+		silent: make(chan struct{}),
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
-	c.retired, c.markRetired = context.WithCancelCause(context.Background())
-	c.aborted, c.markAborted = context.WithCancel(context.Background())
-	c.heartbeats, c.markSilent = context.WithCancel(context.Background())
+	c.lastDoubt.Touch()
 	s.owner.Store(c)
 	// amqp091-go drops a notification that is not received within 5 s. These listeners never block, and their
 	// buffers are larger than the number of notifications that a broker sends in that time.
@@ -99,19 +98,14 @@ func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
 	})
 	c.listeners.Go(func() {
 		for b := range blocked {
-			c.setBlocking(Blocking(b))
+			c.mu.Lock()
+			c.blocking = Blocking(b)
+			close(c.blockingChanged)
+			c.blockingChanged = make(chan struct{})
+			c.mu.Unlock()
 		}
 	})
 	return c
-}
-
-func (c *Conn) setBlocking(b Blocking) {
-	c.socket.setBlocked(b.Active)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.blocking = b
-	close(c.blockingChanged)
-	c.blockingChanged = make(chan struct{})
 }
 
 // IsBlocked reports whether the broker has blocked the connection. The broker does not read from a blocked
@@ -139,18 +133,12 @@ func closeReason(err *amqp.Error) error {
 	case err.Server:
 		return err
 	default:
-		return fmt.Errorf("connection lost: %s", err.Reason)
+		return fmt.Errorf("%w: %s", errLost, err.Reason)
 	}
 }
 
-// addUser increments the number of users of the connection, and returns a function that decrements it.
-func (c *Conn) addUser() (release func()) {
-	c.users.Add(1)
-	return sync.OnceFunc(func() { c.users.Add(-1) })
-}
-
-// maxOpening is the maximum number of channels that are opened concurrently on a connection. Without a
-// limit, the attempts of many users would all time out together.
+// maxOpening is the maximum number of channels that are opened concurrently on a connection. It also
+// limits how far a ChannelLimit can overestimate the broker's limit.
 const maxOpening = 8
 
 // AcquireOpenSlot waits until the caller is allowed to open a channel. The caller must call release
@@ -177,42 +165,83 @@ func (c *Conn) AcquireOpenSlot(ctx context.Context) (release func(), err error) 
 }
 
 // MarkHealthy records that the connection has done useful work, such as receiving a confirm or a delivery.
-func (c *Conn) MarkHealthy() {
-	c.healthy.Store(true)
-	c.Touch()
-}
+func (c *Conn) MarkHealthy() { c.lastResponse.Touch() }
 
 // WasHealthy reports whether MarkHealthy has ever been called.
-func (c *Conn) WasHealthy() bool { return c.healthy.Load() }
+func (c *Conn) WasHealthy() bool { return c.lastResponse.Load() != 0 }
 
-// Touch records that the broker has responded.
-func (c *Conn) Touch() { c.lastResponse.Touch() }
+// IdleFor returns the time since the last call to MarkHealthy.
+func (c *Conn) IdleFor() time.Duration { return c.lastResponse.Since() }
 
-// ReportSilence is called by a user that has received no response for the duration silence. It retires the
-// connection and returns true, except that it keeps a connection that has other users if the silence does
-// not show that the connection is dead: either the broker has blocked the connection, or some user has
-// received a response within that duration.
-func (c *Conn) ReportSilence(cause error, silence time.Duration) (ended bool) {
-	if c.users.Load() > 1 && (c.IsBlocked() || c.lastResponse.Since() < silence) {
+// UneventfulFor returns for how long the connection has been idle without a timeout of any user.
+func (c *Conn) UneventfulFor() time.Duration { return min(c.IdleFor(), c.lastDoubt.Since()) }
+
+// ClaimCheck returns true at most once within pause. It lets one user check the node for all of them.
+func (c *Conn) ClaimCheck(pause time.Duration) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.lastCheck) < pause {
 		return false
 	}
-	c.retire(cause)
+	c.lastCheck = time.Now()
 	return true
 }
 
-// retireIfUnresponsive decides whether to retire the connection when a caller stops waiting for a call. The
+// Silent returns a channel that is closed when heartbeats are missing. Only a connection with protected
+// channels stays open then. If the broker responds again, later calls return a new channel.
+func (c *Conn) Silent() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.silent
+}
+
+// IsSilent reports whether heartbeats are missing.
+func (c *Conn) IsSilent() bool {
+	select {
+	case <-c.Silent():
+		return true
+	default:
+		return false
+	}
+}
+
+// markSilent records that heartbeats are missing, until resume is called. Only the socket's reader calls it.
+func (c *Conn) markSilent() (resume func()) {
+	close(c.silent)
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.silent = make(chan struct{})
+	}
+}
+
+// ReportSilence is called by a user that has received no response for the duration silence. It aborts the
+// connection and returns true, with two exceptions. A connection with protected channels is kept until
+// silence has grown to Patience. A connection that has other users is kept if the broker has blocked
+// it, or if some user has received a response within that duration.
+func (c *Conn) ReportSilence(cause error, silence time.Duration) (aborted bool) {
+	isProtected := c.protected.Load() > 0 && silence < Patience
+	if isProtected || c.channels.Load() > 1 && (c.IsBlocked() || c.IdleFor() < silence) {
+		c.lastDoubt.Touch()
+		return false
+	}
+	c.Abort(cause)
+	return true
+}
+
+// abortIfUnresponsive decides whether to abort the connection when a caller stops waiting for a call. The
 // connection is kept if it has other users and the call was ended by the caller's context rather than by
 // one of the library's own time limits (see [Timeout]). A connection opened with Config.Shared is also kept
 // if the context of its only user was cancelled, because the next user will need the connection. In all
-// other cases, ReportSilence decides. The result reports whether the socket has been closed.
-func (c *Conn) retireIfUnresponsive(cause error, silence time.Duration) (aborted bool) {
+// other cases, ReportSilence decides.
+func (c *Conn) abortIfUnresponsive(cause error, silence time.Duration) (aborted bool) {
 	timedOut := errors.As(cause, new(Timeout))
-	hasOtherUsers := c.users.Load() > 1
+	hasOtherUsers := c.channels.Load() > 1
 	cancelled := errors.Is(cause, context.Canceled)
 	if (hasOtherUsers && !timedOut) || (c.shared && cancelled) {
 		return false
 	}
-	return c.ReportSilence(cause, silence) && c.isAborted()
+	return c.ReportSilence(cause, silence)
 }
 
 // Done returns a channel that is closed when the connection ends.
@@ -237,15 +266,11 @@ func (c *Conn) Cause() error { return context.Cause(c.ctx) }
 // broker. Only the first cause is recorded.
 func (c *Conn) Abort(cause error) {
 	c.cancel(cause)
-	c.markAborted()
 	_ = c.socket.Close()
 }
 
 // CloseTimeout returns the timeout for closing the connection or one of its channels.
 func (c *Conn) CloseTimeout() time.Duration { return max(closeTimeout, LatencyFactor*c.Latency.Last()) }
-
-// WriteTimedOut reports whether a write has failed because the broker stopped reading.
-func (c *Conn) WriteTimedOut() bool { return c.socket.writeTimedOut.Load() }
 
 // Close closes the connection with the AMQP closing handshake, which ensures that the broker has processed
 // everything that was sent. It skips the handshake if the connection has already ended, and stops waiting
@@ -256,28 +281,19 @@ func (c *Conn) Close(ctx context.Context) error {
 	if !c.IsDone() {
 		ctx, cancel := WithTimeout(ctx, c.CloseTimeout())
 		defer cancel()
-		_, err = await(ctx, c.retired, "close", c.alwaysAbort, func() (struct{}, error) {
-			return struct{}{}, c.amqp.Close()
-		})
+		stop := context.AfterFunc(ctx, func() { c.Abort(context.Cause(ctx)) })
+		err = c.amqp.Close()
+		if !stop() {
+			err = fmt.Errorf("close: no response: %w", context.Cause(ctx))
+		}
 		if err != nil && strings.Contains(err.Error(), net.ErrClosed.Error()) {
 			err = nil // another user aborted the connection at the same time, so it is closed anyway
 		}
 	}
 	c.Abort(amqp.ErrClosed)
-	c.wait()
-	return err
-}
-
-// wait waits for the goroutines of an aborted connection to exit.
-func (c *Conn) wait() {
 	_ = c.amqp.Close()
 	c.listeners.Wait()
-}
-
-// alwaysAbort aborts the connection unconditionally. It has the signature that await requires.
-func (c *Conn) alwaysAbort(cause error) (aborted bool) {
-	c.Abort(cause)
-	return true
+	return err
 }
 
 // Property returns a server property such as "version", or an empty string if the property is missing or is

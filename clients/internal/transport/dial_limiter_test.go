@@ -21,7 +21,7 @@ func TestDialLimiterBoundsAttempts(t *testing.T) {
 		var wg sync.WaitGroup
 		for range clients {
 			wg.Go(func() {
-				release, err := limiter.acquire(t.Context(), "broker", 100*time.Millisecond)
+				release, err := limiter.acquire(t.Context(), "broker")
 				if err != nil {
 					return
 				}
@@ -29,44 +29,14 @@ func TestDialLimiterBoundsAttempts(t *testing.T) {
 				time.Sleep(10 * time.Millisecond) // a handshake
 				active.Add(-1)
 				connected.Add(1)
-				release(true)
+				release()
 			})
 		}
 		wg.Wait()
-		require.EqualValues(t, clients, connected.Load(),
-			"attempts must wait beyond their timeout while other attempts succeed")
+		require.EqualValues(t, clients, connected.Load())
 		require.LessOrEqual(t, peak.Load(), int32(maxHandshakes))
 		// The clients connect in batches of maxHandshakes, and each batch takes 10 ms.
 		require.Equal(t, (clients+maxHandshakes-1)/maxHandshakes*10*time.Millisecond, time.Since(began))
-		require.Empty(t, limiter.queues)
-	})
-}
-
-// If no attempt succeeds, all waiting attempts fail after one timeout.
-func TestDialLimiterWithADeadEndpoint(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var limiter DialLimiter
-		var timedOut atomic.Int32
-		began := time.Now()
-		var wg sync.WaitGroup
-		for range 500 {
-			wg.Go(func() {
-				release, err := limiter.acquire(t.Context(), "broker", time.Second)
-				if err != nil {
-					require.ErrorIs(t, err, Timeout(time.Second))
-					timedOut.Add(1)
-					return
-				}
-				time.Sleep(time.Second)
-				release(false)
-			})
-		}
-		wg.Wait()
-		// A slow attempt loses its slot after maxSlotTime (250 ms), so 16 new attempts get a slot every 250 ms.
-		// That makes fewer than 100 of the 500 attempts within the timeout of one second.
-		require.Greater(t, timedOut.Load(), int32(400))
-		require.LessOrEqual(t, time.Since(began), 2*time.Second)
-		require.Empty(t, limiter.queues)
 	})
 }
 
@@ -75,46 +45,26 @@ func TestDialLimiterWithADeadEndpoint(t *testing.T) {
 func TestDialLimiterWithACancelledAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var limiter DialLimiter
-		var releases []func(bool)
+		var releases []func()
 		for range maxHandshakes {
-			release, err := limiter.acquire(t.Context(), "broker", time.Hour)
+			release, err := limiter.acquire(t.Context(), "broker")
 			require.NoError(t, err)
 			releases = append(releases, release)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), maxSlotTime/2)
 		defer cancel()
-		_, err := limiter.acquire(ctx, "broker", time.Hour)
+		_, err := limiter.acquire(ctx, "broker")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		_, err = limiter.acquire(t.Context(), "another", time.Hour)
+		_, err = limiter.acquire(t.Context(), "another")
 		require.NoError(t, err, "each endpoint must have its own slots")
 		began := time.Now()
-		release, err := limiter.acquire(t.Context(), "broker", time.Hour)
+		release, err := limiter.acquire(t.Context(), "broker")
 		require.NoError(t, err)
 		require.Equal(t, maxSlotTime/2, time.Since(began), "a slow attempt must release its slot after maxSlotTime")
-		release(true)
+		release()
 		for _, release := range releases {
-			release(true)
+			release()
 		}
-	})
-}
-
-// An endpoint is busy if attempts are waiting for a slot, or if an attempt has succeeded since the given
-// time. Dial does not start a second, parallel attempt (a hedge) to a busy endpoint.
-func TestBusyEndpoint(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var limiter DialLimiter
-		began := time.Now()
-		require.False(t, limiter.isBusy("broker", began))
-		releaseFirst, err := limiter.acquire(t.Context(), "broker", time.Hour)
-		require.NoError(t, err)
-		releaseSecond, err := limiter.acquire(t.Context(), "broker", time.Hour)
-		require.NoError(t, err)
-		require.False(t, limiter.isBusy("broker", began))
-		time.Sleep(time.Millisecond)
-		releaseFirst(true)
-		require.True(t, limiter.isBusy("broker", began))
-		require.False(t, limiter.isBusy("broker", time.Now()))
-		releaseSecond(false)
 	})
 }
 

@@ -33,11 +33,10 @@ func ParseEndpoints(uris []string) ([]Endpoint, error) {
 			continue
 		}
 		parsed, err := amqp.ParseURI(uri)
-		if err != nil {
-			problems = append(problems, fmt.Errorf("endpoint %d of %d: %w", i+1, len(uris), err))
-			continue
+		if err == nil {
+			err = checkURI(parsed)
 		}
-		if err := checkURI(parsed); err != nil {
+		if err != nil {
 			problems = append(problems, fmt.Errorf("endpoint %d of %d: %w", i+1, len(uris), err))
 			continue
 		}

@@ -28,11 +28,14 @@ func (l *Latency) Record(d time.Duration) {
 // Last returns the latest response time, regardless of its age.
 func (l *Latency) Last() time.Duration { return time.Duration(l.last.Load()) }
 
+// Age returns the time since the latest response, or the maximum duration if there has been none.
+func (l *Latency) Age() time.Duration { return l.recordedAt.Since() }
+
 // Recent returns the latest response time, or 0 if it is old. A slow period that has ended therefore does
 // not delay the detection of a failure.
 func (l *Latency) Recent() time.Duration {
 	last := l.Last()
-	if l.recordedAt.Since() > LatencyLifetime*last {
+	if l.Age() > LatencyLifetime*last {
 		return 0
 	}
 	return last

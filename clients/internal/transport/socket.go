@@ -9,73 +9,74 @@ import (
 	"time"
 )
 
-// DefaultWriteTimeout is how long a write to the socket can make no progress. A write may time out up to a
-// second early, because the deadline is extended only once per second. A write blocks only if the kernel's
-// buffer is full because the peer has stopped reading or is gone.
-const DefaultWriteTimeout = 5 * time.Second
-
 // maxCorkedBytes is the maximum number of bytes that a socket buffers while it is corked, that is, while it
 // collects writes instead of sending them.
 const maxCorkedBytes = 32 << 10
 
-// socket is a network connection with a write deadline, which amqp091-go does not set. The deadline is
-// suspended while the broker has blocked the connection and is deliberately not reading. Closing the socket
-// interrupts such writes.
+// socket is a network connection with a write deadline, which amqp091-go does not set. Closing the socket
+// interrupts a write.
 //
 // amqp091-go writes each message separately. Small writes are expensive for the client, the load balancer
 // and the broker, so a socket can be corked to batch them.
 type socket struct {
 	net.Conn
-	// lastRead points to the time at which data last arrived. It is updated on every read during the
-	// handshake, and is nil afterwards.
-	lastRead         atomic.Pointer[Timestamp]
-	owner            atomic.Pointer[Conn] // nil during the handshake
-	latency          Latency              // see Conn.Latency
-	handshakeLatency *Latency             // see Config.HandshakeLatency
-	writeTimeout     time.Duration
-	writeTimedOut    atomic.Bool
+	owner       atomic.Pointer[Conn] // nil during the handshake
+	latency     Latency              // see Conn.Latency
+	handshake   *Latency             // see Config.Handshake
+	readTimeout atomic.Int64         // the heartbeat timeout as a time.Duration, or 0
 
-	mu            sync.Mutex
-	blocked       bool      // whether the broker has blocked the connection
-	deadlineSetAt time.Time // when the current write deadline was set; zero if there is none
-
-	writeMu sync.Mutex // held while writing
-	corks   int        // the number of senders that have corked the socket
-	buffer  []byte     // the data collected while the socket is corked
+	writeMu       sync.Mutex // held while writing
+	deadlineSetAt time.Time  // when the current write deadline was set
+	corks         int        // the number of senders that have corked the socket
+	buffer        []byte     // the data collected while the socket is corked
 }
 
-// Read reads from the connection. During the handshake, it records when data arrived and how long that took.
-// Afterwards, it retires the connection if the read deadline expires, which means that heartbeats are
-// missing.
+// Read reads from the connection. During the handshake, it records how long the broker took to respond.
+// Afterwards, an expired read deadline means that heartbeats are missing. That ends the connection, except
+// that a connection with protected channels first becomes silent for up to Patience.
 func (s *socket) Read(p []byte) (int, error) {
+	s.renewReadDeadline()
 	began := time.Now()
 	n, err := s.Conn.Read(p)
-	if lastRead := s.lastRead.Load(); lastRead != nil && n > 0 {
-		lastRead.Touch()
+	owner := s.owner.Load()
+	if owner == nil && n > 0 {
 		// A response can take several reads, of which only the first has to wait.
 		slowest := max(s.latency.Last(), time.Since(began))
 		s.latency.Record(slowest)
-		s.handshakeLatency.Record(slowest)
+		s.handshake.Record(slowest)
 	}
-	owner := s.owner.Load()
 	if owner == nil || !errors.Is(err, os.ErrDeadlineExceeded) {
 		return n, err
 	}
-	owner.retire(errNoHeartbeat)
-	owner.markSilent()
-	if owner.isAborted() {
-		return n, err
+	if owner.protected.Load() > 0 {
+		resume := owner.markSilent()
+		defer resume()
+		_ = s.Conn.SetReadDeadline(time.Now().Add(Patience)) // fails only on a closed socket
+		n, err = s.Conn.Read(p)
 	}
-	_ = s.SetReadDeadline(time.Now().Add(heartbeatGrace)) // fails only on a closed socket
-	return s.Conn.Read(p)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		owner.Abort(ErrNoHeartbeat)
+	}
+	return n, err
 }
 
-// SetReadDeadline is called by amqp091-go to detect missing heartbeats. It allows for a slow broker.
+// SetReadDeadline is called by amqp091-go after every frame, to detect missing heartbeats. It stops doing so
+// while a write is blocked, so the socket only takes the timeout from it, and Read renews the deadline.
 func (s *socket) SetReadDeadline(t time.Time) error {
-	if !t.IsZero() {
-		t = t.Add(s.latency.Recent())
+	if s.readTimeout.Swap(int64(time.Until(t))) == 0 {
+		s.renewReadDeadline() // a read is already waiting
 	}
-	return s.Conn.SetReadDeadline(t)
+	return nil
+}
+
+// SetDeadline ignores amqp091-go's attempt to clear the deadlines after the handshake.
+func (s *socket) SetDeadline(time.Time) error { return nil }
+
+// renewReadDeadline starts the heartbeat timeout, if there is one yet. It allows for a slow broker.
+func (s *socket) renewReadDeadline() {
+	if timeout := time.Duration(s.readTimeout.Load()); timeout != 0 {
+		_ = s.Conn.SetReadDeadline(time.Now().Add(timeout + s.latency.Recent())) // fails only on a closed socket
+	}
 }
 
 // Write writes p, or buffers it if the socket is corked.
@@ -119,51 +120,21 @@ func (s *socket) flushLocked() error {
 	return err
 }
 
-// write writes p with a deadline. Setting the deadline costs as much as a short write, so it is extended at
-// most once per second, which is accurate enough.
-func (s *socket) write(p []byte) (int, error) {
-	s.mu.Lock()
-	if now := time.Now(); !s.blocked && now.Sub(s.deadlineSetAt) > time.Second {
-		s.setWriteDeadlineLocked(now)
-	}
-	s.mu.Unlock()
-	n, err := s.Conn.Write(p)
-	if !errors.Is(err, os.ErrDeadlineExceeded) {
-		return n, err
-	}
-	if n == 0 {
-		s.writeTimedOut.Store(true)
-		return 0, err
-	}
-	// The broker is reading slowly, so continue with a new deadline.
-	rest, err := s.write(p[n:])
-	return n + rest, err
-}
-
-// SetDeadline is called by amqp091-go, which clears the deadline after the handshake. It resets
-// deadlineSetAt, so that the next write sets the write deadline again.
-func (s *socket) SetDeadline(t time.Time) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.deadlineSetAt = time.Time{}
-	return s.Conn.SetDeadline(t)
-}
-
-// setWriteDeadlineLocked sets the write deadline. That fails only on a closed socket, in which case the
-// write also fails.
-func (s *socket) setWriteDeadlineLocked(now time.Time) {
-	s.deadlineSetAt = now
-	_ = s.SetWriteDeadline(now.Add(s.writeTimeout))
-}
-
-// setBlocked suspends or restores the write deadline. This also affects a write that is in progress.
-func (s *socket) setBlocked(blocked bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.blocked = blocked
-	if blocked {
-		_ = s.SetWriteDeadline(time.Time{}) // fails only on a closed socket
-	} else {
-		s.setWriteDeadlineLocked(time.Now())
+// write writes p, and fails if it makes no progress for Patience, unless the broker has blocked the
+// connection. Setting the deadline costs as much as a short write, so it is extended at most once per second.
+func (s *socket) write(p []byte) (written int, err error) {
+	for {
+		if now := time.Now(); now.Sub(s.deadlineSetAt) > time.Second {
+			s.deadlineSetAt = now
+			_ = s.SetWriteDeadline(now.Add(Patience)) // fails only on a closed socket
+		}
+		n, err := s.Conn.Write(p[written:])
+		written += n
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			return written, err
+		}
+		if owner := s.owner.Load(); n == 0 && (owner == nil || !owner.IsBlocked()) {
+			return written, err
+		}
 	}
 }

@@ -26,9 +26,8 @@ func WithTimeout(ctx context.Context, d time.Duration) (context.Context, context
 // await runs an amqp091-go call, which does not accept a context. If ctx is done before the call returns,
 // await calls giveUp with the cause, and returns an error. giveUp reports whether it has aborted the
 // connection. That unblocks the call, so in that case await waits for the call to end before it returns.
-// await also stops waiting, without calling giveUp, when retired is done.
 func await[T any](
-	ctx, retired context.Context, operation string, giveUp func(error) (aborted bool), call func() (T, error),
+	ctx context.Context, operation string, giveUp func(error) (aborted bool), call func() (T, error),
 ) (T, error) {
 	type result struct {
 		value T
@@ -45,9 +44,6 @@ func await[T any](
 			return r.value, fmt.Errorf("%s: %w", operation, r.err)
 		}
 		return r.value, nil
-	case <-retired.Done():
-		var zero T
-		return zero, fmt.Errorf("%s: %w", operation, context.Cause(retired))
 	case <-ctx.Done():
 		cause := fmt.Errorf("%s: no response: %w", operation, context.Cause(ctx))
 		if giveUp(cause) {
@@ -68,9 +64,6 @@ type Timestamp struct{ atomic.Int64 }
 
 // Touch sets the timestamp to the current time.
 func (t *Timestamp) Touch() { t.Store(int64(time.Since(processStart))) }
-
-// IsZero reports whether Touch has never been called.
-func (t *Timestamp) IsZero() bool { return t.Load() == 0 }
 
 // Since returns the time since the last call to Touch, or the maximum duration if there has been none.
 func (t *Timestamp) Since() time.Duration {

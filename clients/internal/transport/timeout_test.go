@@ -12,12 +12,10 @@ import (
 func TestTimestamp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var timestamp Timestamp
-		require.True(t, timestamp.IsZero())
 		// Before the first Touch, Since returns the maximum duration.
 		require.EqualValues(t, math.MaxInt64, timestamp.Since())
 		timestamp.Touch()
 		time.Sleep(time.Minute)
-		require.False(t, timestamp.IsZero())
 		require.Equal(t, time.Minute, timestamp.Since())
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/clients"
+	"warren/internal/terminal"
 	"warren/internal/wait"
 )
 
@@ -65,7 +66,8 @@ immediately.`,
 	flags.IntVar(&c.dedupSize, "dedup", 0,
 		"skip a message if its ID matches one of the last `N` handled messages (default: off)")
 	flags.DurationVar(&c.processingTime, "processing-time", 0, "simulated processing time for each message")
-	flags.BoolVar(&c.printBodies, "print", false, "print the body of each message on its own line")
+	flags.BoolVar(&c.printBodies, "print", false,
+		"print the body of each message on its own line, with control characters escaped on a terminal")
 	return cmd
 }
 
@@ -122,9 +124,10 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 // handler returns the message handler that the flags describe. It calls stop after --count messages.
 func (c *consumeFlags) handler(out io.Writer, stop func()) clients.Handler {
 	var handled atomic.Int64
+	isTerminal := terminal.Is(out)
 	return func(ctx context.Context, d clients.Delivery) error {
 		if c.printBodies {
-			if _, err := fmt.Fprintf(out, "%s\n", d.Body); err != nil {
+			if err := printBody(out, d.Body, isTerminal); err != nil {
 				return err
 			}
 		}
@@ -136,6 +139,17 @@ func (c *consumeFlags) handler(out io.Writer, stop func()) clients.Handler {
 		}
 		return nil
 	}
+}
+
+// printBody prints the body of a message. A terminal would act on its control characters, whereas a program
+// needs the bytes as they are.
+func printBody(out io.Writer, body []byte, isTerminal bool) error {
+	text := string(body)
+	if isTerminal {
+		text = terminal.Escape(text)
+	}
+	_, err := fmt.Fprintln(out, text)
+	return err
 }
 
 // printConsumerSummary prints the number of deliveries, broken down by outcome.

@@ -12,6 +12,7 @@ import (
 
 	"warren/infra/program"
 	"warren/internal/interrupt"
+	"warren/internal/terminal"
 )
 
 // The exit statuses other than 0. By shell convention, 130 means that the command was interrupted.
@@ -42,7 +43,7 @@ func exitStatus(ctx context.Context, err error) int {
 	if err == nil {
 		return 0
 	}
-	fmt.Fprintln(os.Stderr, "warren:", err)
+	fmt.Fprintln(os.Stderr, "warren:", terminal.EscapeLines(err.Error())) // It can quote names from clients.
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		return exitInterrupted
 	}

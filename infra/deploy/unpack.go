@@ -479,8 +479,9 @@ func (u *UnpackPlan) Write(signed bool, confirmTrust func(risks []string) error)
 		if err := root.MkdirAll(path.Dir(name), 0o755); err != nil {
 			return err
 		}
-		// A second run keeps existing files, so it would not repair a partly written file.
-		if err := atomicfile.WriteIn(root, name, u.contents[name], 0o644); err != nil {
+		// A second run keeps existing files, so it would not repair a partly written file. The files are
+		// private, because definitions can contain password hashes, and settings can contain secrets.
+		if err := atomicfile.WriteIn(root, name, u.contents[name], 0o600); err != nil {
 			return err
 		}
 	}

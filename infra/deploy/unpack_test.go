@@ -49,6 +49,9 @@ func TestUnpackWritesMissingFilesAdaptedToThisMachine(t *testing.T) {
 		require.NoError(t, u.Write(true, func([]string) error { return nil }))
 	}
 	assert.Equal(t, "mine", read("app.yaml"))
+	info, err := os.Stat(filepath.Join(dir, "Pulumi.prod.yaml"))
+	require.NoError(t, err)
+	assert.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 	// The state backend has moved to this machine's home directory. "q" is the name of the project.
 	assert.Contains(t, read("Pulumi.yaml"), "file://"+os.Getenv("HOME")+"/.warren/q-")
 	// The comments in the stack file must survive the replacement of its hosts.

@@ -3,6 +3,7 @@ package terminal
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -43,13 +44,30 @@ func ShellQuote(name string) string {
 	return b.String()
 }
 
-// ShellJoin quotes words and joins them into a command line.
+// nameOptions lists the options of RabbitMQ's tools whose values are names that someone else has chosen.
+var nameOptions = []string{"--vhost", "--user"}
+
+// ShellJoin quotes words and joins them into a command line. If the value of one of the nameOptions begins
+// with a dash, it is attached to the option with "=", because it would otherwise be taken for an option too.
 func ShellJoin(words ...string) string {
-	quoted := make([]string, len(words))
-	for i, word := range words {
-		quoted[i] = ShellQuote(word)
+	var quoted []string
+	for i := 0; i < len(words); i++ {
+		word := words[i]
+		if slices.Contains(nameOptions, word) && i+1 < len(words) && strings.HasPrefix(words[i+1], "-") {
+			i++
+			word += "=" + words[i]
+		}
+		quoted = append(quoted, ShellQuote(word))
 	}
 	return strings.Join(quoted, " ")
+}
+
+// Operands returns names for the end of a command line. They follow "--" if one of them begins with a dash.
+func Operands(names ...string) []string {
+	if slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, "-") }) {
+		return append([]string{"--"}, names...)
+	}
+	return names
 }
 
 func isPrintable(name string) bool {

@@ -12,3 +12,9 @@ func TestShellJoin(t *testing.T) {
 	assert.Equal(t, `rabbitmqctl / '' 'a b' 'it'\''s' $'\x1b[2J\'\xff'`,
 		ShellJoin("rabbitmqctl", "/", "", "a b", "it's", "\x1b[2J'\xff"))
 }
+
+func TestANameIsNotTakenForAnOption(t *testing.T) {
+	assert.Equal(t, "c --vhost=-v --user u --quiet", ShellJoin("c", "--vhost", "-v", "--user", "u", "--quiet"))
+	assert.Equal(t, []string{"a", "b"}, Operands("a", "b"))
+	assert.Equal(t, []string{"--", "a", "-b"}, Operands("a", "-b"))
+}

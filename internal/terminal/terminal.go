@@ -51,3 +51,16 @@ func Escape(text string) string {
 // needsEscape reports whether r must be escaped. It includes the replacement character, because invalid
 // UTF-8 decodes to it.
 func needsEscape(r rune) bool { return !unicode.IsPrint(r) || r == utf8.RuneError }
+
+// EscapeLines is like [Escape], but keeps line breaks and tabs.
+func EscapeLines(text string) string {
+	var b strings.Builder
+	for {
+		i := strings.IndexAny(text, "\n\t")
+		if i < 0 {
+			return b.String() + Escape(text)
+		}
+		b.WriteString(Escape(text[:i]) + text[i:i+1])
+		text = text[i+1:]
+	}
+}

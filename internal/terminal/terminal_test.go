@@ -45,3 +45,7 @@ func TestEscapedTextIsPrintable(t *testing.T) {
 		}
 	})
 }
+
+func TestEscapeLines(t *testing.T) {
+	assert.Equal(t, "a\n\tb\\x1b[2J\\x0d\n", EscapeLines("a\n\tb\x1b[2J\r\n"))
+}

@@ -10,6 +10,7 @@ import (
 
 	"warren/internal/progress"
 	"warren/internal/rabbitmq"
+	"warren/internal/terminal"
 	"warren/operate/cluster"
 	"warren/operate/messages"
 	"warren/topology"
@@ -67,7 +68,7 @@ func Choose(
 	case len(queues) > 1 && !choice.AllowSeveral:
 		var choices strings.Builder
 		for _, q := range queues {
-			fmt.Fprintf(&choices, "\n  --vhost %q --queue %q", q.Name.VHost, q.Name.Name)
+			choices.WriteString("\n  " + terminal.ShellJoin("--vhost", q.Name.VHost, "--queue", q.Name.Name))
 		}
 		return nil, fmt.Errorf("there are several dead-letter queues, so choose one with these flags:%s", &choices)
 	}

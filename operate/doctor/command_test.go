@@ -82,7 +82,7 @@ func commandsForQueue(vhost, name string) []string {
 	var commands []string
 	for _, d := range e.diagnose() {
 		for _, line := range d.Fix {
-			if strings.HasPrefix(line, "docker exec") && strings.Contains(line, " --vhost ") {
+			if strings.HasPrefix(line, "docker exec") && strings.Contains(line, "--vhost") {
 				commands = append(commands, line)
 			}
 		}
@@ -107,8 +107,16 @@ func checkCommands(
 		t.Fatalf("got %d calls from %d lines: %v: %q", len(calls), len(lines), err, lines)
 	}
 	for i, arguments := range calls {
-		pos := slices.Index(arguments, "--vhost")
-		if pos < 0 || !slices.Contains([]string{vhost, vhost + "2", vhost + "3", vhost + "4"}, arguments[pos+1]) {
+		// RabbitMQ's tools only take a value that begins with a dash if it is attached to its option.
+		pos := slices.IndexFunc(arguments, func(word string) bool { return strings.HasPrefix(word, "--vhost") })
+		option, value, isAttached := strings.Cut(arguments[pos], "=")
+		if isAttached != strings.HasPrefix(vhost, "-") {
+			t.Fatalf("%q: the virtual host %q is passed in the wrong form", lines[i], vhost)
+		}
+		if isAttached {
+			arguments = slices.Replace(arguments, pos, pos+1, option, value)
+		}
+		if !slices.Contains([]string{vhost, vhost + "2", vhost + "3", vhost + "4"}, arguments[pos+1]) {
 			t.Fatalf("%q: the virtual host %q is not intact in %q", lines[i], vhost, arguments)
 		}
 		// After the virtual host and any options, "--" and the queue name must follow.

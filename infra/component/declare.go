@@ -19,6 +19,7 @@ import (
 
 	"warren/infra/preflight"
 	"warren/topology"
+	"warren/topology/monitoring"
 )
 
 // This file contains the code that declares containers, replaces them and waits for them.
@@ -190,6 +191,9 @@ func formatDigests(values map[string]any, hmacKey string) (string, error) {
 	for _, upload := range uploads {
 		if upload.File == topology.RabbitMQConfPath || upload.File == topology.AdvancedConfigPath {
 			upload.Content = new(commentLines.ReplaceAllString(*upload.Content, ""))
+		}
+		if upload.File == monitoring.WebPath {
+			upload.Content = new(monitoring.WithoutHash(*upload.Content))
 		}
 		// A local file is identified by its SourceHash. Its path changes when the project directory moves.
 		upload.Source = nil

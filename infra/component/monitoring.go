@@ -2,6 +2,7 @@ package component
 
 import (
 	"cmp"
+	_ "embed"
 	"fmt"
 	"maps"
 	"os"
@@ -48,6 +49,16 @@ const (
 
 // grafanaData is the directory in which Grafana stores the changes that users make to dashboards.
 const grafanaData = "/var/lib/grafana"
+
+// grafanaScript gives Grafana the stack's password, and then runs the entry point of Grafana's image.
+//
+//go:embed serve-grafana.sh
+var grafanaScript string
+
+const (
+	grafanaScriptPath = topology.UploadPath + "/serve-grafana"
+	grafanaEntryPoint = "/run.sh"
+)
 
 // newMonitoring declares the monitoring containers of a host. They depend on the reconcile job, so that no
 // alert fires while the stack is being created or destroyed.
@@ -109,6 +120,7 @@ func newMonitoring(
 			name: topology.GrafanaHost, role: topology.RoleGrafana, user: grafanaUser,
 			image: settings.GrafanaImage, memory: topology.GrafanaMemory, dataDir: grafanaData,
 			containerPort: topology.GrafanaWebPort, hostPort: h.Topology.Ports.Grafana,
+			command:     []string{"sh", grafanaScriptPath, grafanaData, monitoring.PasswordPath, grafanaEntryPoint},
 			environment: monitoring.GrafanaEnvironment(h.Topology, stack),
 			uploads:     grafanaUploads(h, stack),
 		}.declare(ctx, h, m, dependsOn)
@@ -172,7 +184,7 @@ func alertmanagerFile(conf string) docker.ContainerUploadArgs {
 
 // grafanaUploads returns the files that Grafana needs.
 func grafanaUploads(h *dockerHost, stack monitoring.Stack) docker.ContainerUploadArray {
-	uploads := append(docker.ContainerUploadArray{passwordFile(h)}, authorityFile(h)...)
+	uploads := append(authorityFile(h), passwordFile(h), scriptFile(grafanaScriptPath, grafanaScript))
 	if stack.TLS {
 		uploads = append(uploads,
 			readableSecretFile(monitoring.CertificatePath, h.TLS.Servers[topology.GrafanaHost]))

@@ -51,7 +51,7 @@ func TestGrafanaIsDeployedIfItsImageIsConfigured(t *testing.T) {
 	config.Monitoring.GrafanaImage = "grafana/grafana:12.2.0"
 	c := declare(t, &enginetest.Fake{}, config).OfType(pulumitest.Container)["grafana"]
 	assert.Equal(t, "warren-test-grafana", c.Inputs["name"].StringValue())
-	assert.Empty(t, pulumitest.Array(c.Inputs["entrypoints"]), "the image's entry point must be used")
+	assert.Contains(t, pulumitest.Plain(c.Inputs["command"]), "/run.sh", "the image's entry point must run")
 	assert.Contains(t, c.DependsOn, "reconcile")
 	// "s3cret-s" is the statistics password that declare gives the stack. It protects the monitoring pages.
 	assert.NotContains(t, fmt.Sprint(pulumitest.Plain(c.Inputs["envs"])), "s3cret-s")
@@ -120,6 +120,7 @@ func TestMonitoringOfAStackWithTLSHasCertificates(t *testing.T) {
 func TestMonitoringRunsOnTwoHosts(t *testing.T) {
 	config := monitoredConfig
 	config.Hosts = threeHosts()
+	config.TLS = topology.TLSOff
 	r := declare(t, &enginetest.Fake{}, config)
 	for _, host := range []string{"h1", "h2"} {
 		// The Docker provider for a host is named "engine-HOST".

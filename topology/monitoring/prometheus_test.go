@@ -52,23 +52,12 @@ func checkWithPromtool(t *testing.T, s Stack) {
 }
 
 func TestPasswordHashIsValidBcrypt(t *testing.T) {
-	// The last password has 71 bytes, so that its terminating zero byte just fits in bcrypt's limit of 72.
-	for _, password := range []string{"x", testSecrets.StatsPassword, strings.Repeat("long", 18)[:71]} {
-		hash := passwordHash("admin", topology.Secrets{StatsPassword: password, ErlangCookie: "COOKIE"})
+	// The last password exceeds bcrypt's limit of 72 bytes.
+	for _, password := range []string{"x", testSecrets.StatsPassword, strings.Repeat("long", 30)} {
+		hash := passwordHash(password)
 		require.NoError(t, bcrypt.CompareHashAndPassword([]byte(hash), []byte(password)))
 		assert.Error(t, bcrypt.CompareHashAndPassword([]byte(hash), []byte("another than "+password)))
 	}
-}
-
-// The hash of the password must be deterministic. Otherwise every deployment would change the configuration
-// and replace the containers.
-func TestHashIsStable(t *testing.T) {
-	hash := passwordHash("admin", testSecrets)
-	assert.Equal(t, hash, passwordHash("admin", testSecrets))
-	other := testSecrets
-	other.ErlangCookie = "ANOTHER"
-	assert.NotEqual(t, hash, passwordHash("admin", other), "two stacks must not share a salt")
-	assert.NotEqual(t, hash, passwordHash("operator", testSecrets))
 }
 
 func TestFilesHaveNoPassword(t *testing.T) {
@@ -94,7 +83,7 @@ func TestEveryNodeAndLoadBalancerIsScraped(t *testing.T) {
 			"rabbit1:15692", "rabbit2:15692", "rabbit3:15692", "haproxy:8405",
 			"rabbit1:15700", "rabbit2:15700", "rabbit3:15700",
 		}},
-		"hosts": {topology.Config{Hosts: threeHosts},
+		"hosts": {topology.Config{Hosts: threeHosts, TLS: topology.TLSOff},
 			[]string{
 				"rabbit1:15692", "192.0.2.2:15692", "192.0.2.3:15692", "haproxy:8405", "192.0.2.2:8405",
 				"rabbit1:15700", "192.0.2.2:15700", "192.0.2.3:15700",

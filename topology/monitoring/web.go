@@ -1,12 +1,12 @@
 package monitoring
 
 import (
-	"crypto/hkdf"
+	"crypto/hmac"
 	"crypto/sha256"
-	"encoding/base64"
 	"fmt"
+	"regexp"
 
-	"golang.org/x/crypto/blowfish" //nolint:staticcheck // Blowfish is deprecated, but bcrypt is built on it.
+	"golang.org/x/crypto/bcrypt"
 
 	"warren/topology"
 )
@@ -34,50 +34,29 @@ var ciphers = []string{
 // WebConf renders the web configuration of Prometheus and Alertmanager. The configuration makes both
 // servers require a password and, if the stack uses TLS, accept only TLS connections. The password is
 // Secrets.StatsPassword, the same as for HAProxy's statistics page, and the file contains only its hash.
+// That hash differs at every call, so compare the results with [WithoutHash].
 func WebConf(stack Stack, s topology.Secrets) string {
-	file := webFile{Users: map[string]string{stack.Username: passwordHash(stack.Username, s)}}
+	file := webFile{Users: map[string]string{stack.Username: passwordHash(s.StatsPassword)}}
 	if stack.TLS {
 		file.TLS = &webTLS{CertificatePath, CertificatePath, ciphers} // One file contains the certificate and key.
 	}
-	return renderYAML(file)
+	mac := hmac.New(sha256.New, []byte(s.ErlangCookie))
+	mac.Write([]byte("version of the statistics password\x00" + s.StatsPassword))
+	return fmt.Sprintf("# Version of the password: %.8x\n", mac.Sum(nil)) + renderYAML(file)
 }
 
-// hashCost is the bcrypt cost, which is the base-2 logarithm of the number of rounds.
-const hashCost = 10
-
-// bcryptEncoding is base64 with bcrypt's alphabet.
-var bcryptEncoding = base64.NewEncoding("./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789").
-	WithPadding(base64.NoPadding)
-
-// passwordHash returns the bcrypt hash of the statistics password. Prometheus accepts no other hash format.
-// The salt is derived from the Erlang cookie and the password, because a hash that changed with every
-// rendering would replace the containers on every deployment. That rules out package bcrypt, which always
-// uses a random salt. The tests use package bcrypt to verify this implementation.
-func passwordHash(username string, s topology.Secrets) string {
-	const saltLength = 16
-	purpose := "salt of the password of " + username
-	salt, err := hkdf.Key(sha256.New, []byte(s.ErlangCookie), []byte(s.StatsPassword), purpose, saltLength)
+// passwordHash returns the bcrypt hash of a password. Prometheus accepts no other hash format.
+func passwordHash(password string) string {
+	const maxBytes = 72 // bcrypt ignores the rest when it checks a password, but the library refuses to hash it.
+	hash, err := bcrypt.GenerateFromPassword([]byte(password[:min(maxBytes, len(password))]), bcrypt.DefaultCost)
 	if err != nil {
-		panic("monitoring: " + err.Error()) // HKDF fails only if too many bytes are requested.
+		panic("monitoring: " + err.Error()) // This fails only for an invalid length or cost.
 	}
-	// bcrypt includes the terminating NUL byte of the password in the key.
-	key := append([]byte(s.StatsPassword), 0)
-	cipher, err := blowfish.NewSaltedCipher(key, salt)
-	if err != nil {
-		panic("monitoring: " + err.Error()) // This fails only for an empty key.
-	}
-	for range 1 << hashCost {
-		blowfish.ExpandKey(key, cipher)
-		blowfish.ExpandKey(salt, cipher)
-	}
-	// bcrypt is defined as encrypting this fixed text 64 times.
-	hash := []byte("OrpheanBeholderScryDoubt")
-	for block := 0; block < len(hash); block += blowfish.BlockSize {
-		for range 64 {
-			cipher.Encrypt(hash[block:], hash[block:])
-		}
-	}
-	// bcrypt discards the last byte of the hash.
-	return fmt.Sprintf("$2a$%02d$%s%s", hashCost, bcryptEncoding.EncodeToString(salt),
-		bcryptEncoding.EncodeToString(hash[:len(hash)-1]))
+	return string(hash)
 }
+
+var bcryptHash = regexp.MustCompile(`\$2a\$\d\d\$[./A-Za-z0-9]{53}`)
+
+// WithoutHash removes the password hash, whose salt is random, from a result of [WebConf]. What remains
+// changes only if the configuration or the password does.
+func WithoutHash(webConf string) string { return bcryptHash.ReplaceAllString(webConf, "") }

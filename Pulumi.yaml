@@ -84,6 +84,10 @@ config:
       The machines that run the stack, each with the keys name, engine, address, zone, certPath,
       sshOptions and dataDirectory.
     default: []
+  plaintextEngines:
+    type: boolean
+    description: Whether a deployment may use a tcp:// Docker engine on another machine without TLS.
+    default: false
   virtualAddress:
     type: string
     description: >-
@@ -91,8 +95,8 @@ config:
     default: ""
   tls:
     type: string
-    description: Set to optional to let clients use TLS, or to required to accept only TLS connections.
-    default: "off"
+    description: Whether clients must use TLS (required), may use it (optional) or cannot use it (off).
+    default: ""
   tlsNames:
     type: array
     items: {type: string}

@@ -63,11 +63,7 @@ func (p *parser) checkKind(e entry) {
 // Such entries appear in definitions that were exported from a running stack.
 func (p *parser) dropInternalUserEntries() {
 	belongsToInternalUser := func(e entry) bool {
-		user := e.Text("user")
-		if e.Kind == UserLimits {
-			user = e.Name
-		}
-		return user != "" && slices.Contains(p.internalUsers, user)
+		return e.Kind != User && slices.Contains(p.internalUsers, e.User())
 	}
 	for _, e := range p.entries {
 		if belongsToInternalUser(e) {

@@ -68,9 +68,9 @@ func (s section) knownProperties(properties map[string]any) map[string]any {
 	return result
 }
 
-// OwnedInExport returns the record in which Warren keeps track of the definitions that it has declared from
-// files. It finds that record among the global parameters in a cluster's response to /api/definitions.
-func OwnedInExport(definitions []byte) (Owned, error) {
+// RecordsInExport returns the records that Warren keeps among the global parameters, given a cluster's
+// response to /api/definitions.
+func RecordsInExport(definitions []byte) (Owned, AccessRecord, error) {
 	var export struct {
 		Parameters []struct {
 			Name  string          `json:"name"`
@@ -78,19 +78,22 @@ func OwnedInExport(definitions []byte) (Owned, error) {
 		} `json:"global_parameters"`
 	}
 	if err := json.Unmarshal(definitions, &export); err != nil {
-		return nil, fmt.Errorf("reading the cluster's definitions: %w", err)
+		return nil, AccessRecord{}, fmt.Errorf("reading the cluster's definitions: %w", err)
 	}
 	owned := Owned{}
+	var access AccessRecord
+	records := map[string]any{OwnersParameter: &owned, AccessParameter: &access}
 	for _, parameter := range export.Parameters {
-		if parameter.Name != OwnersParameter {
+		record, isRecord := records[parameter.Name]
+		if !isRecord {
 			continue
 		}
-		if err := json.Unmarshal(parameter.Value, &owned); err != nil {
-			return nil, fmt.Errorf("reading the global parameter %s, which records earlier declarations: %w",
-				OwnersParameter, err)
+		if err := json.Unmarshal(parameter.Value, record); err != nil {
+			return nil, AccessRecord{}, fmt.Errorf("reading the global parameter %s, which records earlier "+
+				"declarations: %w", parameter.Name, err)
 		}
 	}
-	return owned, nil
+	return owned, access, nil
 }
 
 // predeclared lists the exchanges that RabbitMQ creates itself.

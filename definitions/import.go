@@ -248,7 +248,11 @@ func (m *importer) convertUser(user *Item) bool {
 		properties["name"] = user.Name
 	}
 	m.newUserNames[name] = user.Name
+	_, exists := m.existing.Find(user.ID)
 	switch {
+	case name == topology.DefaultUsername && exists:
+		delete(properties, KeyPasswordHash)
+		m.note(*user, "is also the user in this stack's amqpUrl, and keeps the password that it has there")
 	case detectAlgorithm(hash) != "":
 		properties[KeyHashingAlgorithm] = detectAlgorithm(hash)
 	case password != "":

@@ -190,3 +190,8 @@ func (i Item) Tags() []string {
 	}
 	return names
 }
+
+// IsAdministrator reports whether the item is a user with the tag administrator.
+func (i Item) IsAdministrator() bool {
+	return i.Kind == User && slices.Contains(i.Tags(), "administrator")
+}

@@ -294,7 +294,7 @@ func (i Item) isInternal() bool {
 	switch i.Kind {
 	case GlobalParameter:
 		return i.Name == "cluster_name" || i.Name == "cluster_tags" || i.Name == OwnersParameter ||
-			strings.HasPrefix(i.Name, topology.TaskParameterPrefix) ||
+			i.Name == AccessParameter || strings.HasPrefix(i.Name, topology.TaskParameterPrefix) ||
 			i.Name == "imported_definition_hash_value" || strings.HasPrefix(i.Name, "internal_")
 	case User:
 		return i.Name == topology.BackupKeyUsername

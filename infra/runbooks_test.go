@@ -252,8 +252,8 @@ func stopAndStart(r *operator) {
 	r.runDocumented("warren start --all")
 }
 
-// rotateSecrets changes two passwords and renews the certificates. That must neither replace a node nor
-// close a connection.
+// rotateSecrets changes two passwords and renews the certificates. That must not replace a node, but
+// must close the connections with an old password.
 func rotateSecrets(r *operator) {
 	t := r.t
 	oldCluster := r.connect()
@@ -276,7 +276,7 @@ func rotateSecrets(r *operator) {
 
 	assert.Equal(t, nodeIDsBefore, r.NodeIDs())
 	_, err := connection.Channel()
-	assert.NoError(t, err, "an existing connection must stay open")
+	assert.ErrorIs(t, err, amqp.ErrClosed, "the administrator's connection must be closed")
 	for _, serial := range serials() {
 		assert.NotContains(t, oldSerials, serial)
 	}

@@ -2,7 +2,6 @@ package topology
 
 import (
 	"cmp"
-	"net/netip"
 	"strings"
 )
 
@@ -61,19 +60,15 @@ func (b Balancer) KeepalivedContainerName() string {
 	return b.Cluster.NetworkName() + "-" + b.KeepalivedName()
 }
 
-// PublishAddress returns the address on which the client ports are published. If the stack has a virtual
-// address, it returns the wildcard address, because Docker cannot publish a port on an address that the
-// host does not have yet.
-func (b Balancer) PublishAddress() string {
-	virtual, err := netip.ParseAddr(b.Cluster.VirtualAddress)
-	switch {
-	case err != nil:
-		return b.Cluster.PublishAddress(b.Host)
-	case virtual.Is4():
-		return netip.IPv4Unspecified().String()
-	default:
-		return netip.IPv6Unspecified().String()
+// publishAddresses returns the addresses on which the client ports are published: that of the host, and the
+// virtual address if there is one. Docker can only publish a port on an address that the host does not have
+// at the moment if the host allows that with net.ipv4.ip_nonlocal_bind.
+func (b Balancer) publishAddresses() []string {
+	addresses := []string{b.Cluster.PublishAddress(b.Host)}
+	if b.Cluster.VirtualAddress != "" {
+		addresses = append(addresses, b.Cluster.VirtualAddress)
 	}
+	return addresses
 }
 
 // BalancerPort is a load balancer port that is published on an address of its host.
@@ -93,7 +88,9 @@ func (b Balancer) Ports() []BalancerPort {
 	for _, p := range b.Cluster.LoadBalancerPorts() {
 		// The nodes' agents probe the AMQP port to find out whether the virtual address responds.
 		isProbed := b.Cluster.VirtualAddress != "" && p.HostPort == amqp
-		ports = append(ports, BalancerPort{p, b.PublishAddress(), isProbed})
+		for i, address := range b.publishAddresses() {
+			ports = append(ports, BalancerPort{p, address, isProbed && i == 0})
+		}
 	}
 	if !b.Cluster.HasHosts() {
 		return ports

@@ -44,13 +44,16 @@ type Config struct {
 
 	// Hosts lists the machines that run the stack. If it is empty, the stack runs on a single Docker engine.
 	Hosts []Host
+	// PlaintextEngines allows tcp:// Docker engines on other machines without TLS.
+	PlaintextEngines bool
 	// LoadBalancers is the number of hosts that run a load balancer.
 	LoadBalancers int
 	// VirtualAddress is an IP address that the load balancers share. It moves to another host when its current
 	// host fails.
 	VirtualAddress string
 
-	// TLS determines whether clients may or must use TLS.
+	// TLS determines whether clients may or must use TLS. By default, they must if other machines can reach the
+	// stack.
 	TLS TLS
 	// TLSNames lists the host names and IP addresses that clients use to reach the stack. They are included in
 	// the stack's certificates.

@@ -176,6 +176,8 @@ const (
 	// PruneVariable, if it is "1", makes a deployment delete objects that are no longer in the definitions
 	// files.
 	PruneVariable = "WARREN_PRUNE"
+	// ReplaceSecretsVariable, if it is "1", makes a deployment replace the generated secrets and the CA.
+	ReplaceSecretsVariable = "WARREN_REPLACE_SECRETS"
 	// AcceptLossVariable, if it is "1", lets a deployment discard messages.
 	AcceptLossVariable = "WARREN_ACCEPT_LOSS"
 	// SkipValidationVariable is read by the Pulumi program. If it is "1", new settings are deployed without

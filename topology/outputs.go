@@ -16,8 +16,8 @@ type Outputs struct {
 	// Organization is the stack's organization in Pulumi Cloud. It is empty with a self-managed backend.
 	Organization string `json:"organization,omitempty"`
 	// AMQPURL is the load-balanced endpoint. Like BalancedAMQPURLs and AMQPURLs, it includes the credentials
-	// of the first user in the definitions files who has permissions, or of the administrator if there is no
-	// such user. It is secret.
+	// of the first user in the definitions files who has permissions and is no administrator, or of
+	// [DefaultUsername] if there is no such user. It is secret.
 	AMQPURL string `json:"amqpUrl"`
 	// BalancedAMQPURLs lists the endpoints of all load balancers, including credentials. Without a virtual
 	// address, the first entry equals AMQPURL. The list is secret.
@@ -79,6 +79,8 @@ type Outputs struct {
 	FailureDetection FailureDetection `json:"failureDetection"`
 	// Monitoring describes how to reach the stack's Prometheus. It is nil if monitoring is disabled.
 	Monitoring *MonitoringOutput `json:"monitoring,omitempty"`
+	// TLS is the value of warren:tls. It is empty in the outputs of Warren 0.1.0.
+	TLS TLS `json:"tls,omitempty"`
 	// CACertificate is the PEM-encoded CA certificate that clients use to verify the stack. It is empty
 	// without TLS. With TLS, all URLs and ports in the outputs refer to the TLS listeners.
 	CACertificate string `json:"caCertificate,omitempty"`
@@ -187,6 +189,7 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 		Protected:        c.Protected,
 		AutoRepair:       c.AutoRepair,
 		FailureDetection: c.FailureDetection,
+		TLS:              c.TLS,
 		Username:         c.Username,
 		Password:         s.AdminPassword,
 		StatsPassword:    s.StatsPassword,

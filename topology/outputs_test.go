@@ -25,7 +25,8 @@ func TestOutputsHaveTheExpectedKeys(t *testing.T) {
 		"amqpUrl", "amqpUrls", "application", "autoRepair", "balancedAmqpUrls", "connectionMax",
 		"failureDetection", "internalAmqpUrl", "loadBalancer",
 		"loadBalancers", "managementUrl", "managementUrls", "network", "nodes", "owner", "password", "protected",
-		"rabbitmqSeries", "reconcileJob", "selfTest", "stack", "statsPassword", "statsUrl", "username", "users",
+		"rabbitmqSeries", "reconcileJob", "selfTest", "stack", "statsPassword", "statsUrl", "tls", "username",
+		"users",
 		"warrenVersion",
 	}, slices.Sorted(maps.Keys(outputs)))
 	assert.Equal(t, map[string]any{
@@ -77,7 +78,7 @@ func TestURLsUseAConnectableAddress(t *testing.T) {
 		"0.0.0.0": "http://127.0.0.1:15672", "::": "http://[::1]:15672", "::1": "http://[::1]:15672",
 		"192.0.2.7": "http://192.0.2.7:15672",
 	} {
-		c, err := stackconfig.New("dev", topology.Config{BindAddress: bind})
+		c, err := stackconfig.New("dev", topology.Config{BindAddress: bind, TLS: topology.TLSOff})
 		require.NoError(t, err)
 		assert.Equal(t, want, c.Outputs(sampleSecrets).ManagementURL)
 	}

@@ -28,7 +28,8 @@ func TestPluginsPublishTheirProtocols(t *testing.T) {
 			[]int{5653, 5654, 5655}, 8},
 		{"required", topology.Config{Plugins: plugins, TLS: topology.TLSRequired}, []int{1984, 1985, 1986},
 			[]int{5653, 5654, 5655}, 4},
-		{"hosts", topology.Config{Plugins: plugins, Hosts: sampleHosts("a", "b", "c")}, []int{1884, 1884, 1884},
+		{"hosts", topology.Config{Plugins: plugins, Hosts: sampleHosts("a", "b", "c"), TLS: topology.TLSOff},
+			[]int{1884, 1884, 1884},
 			[]int{5553, 5553, 5553}, 4},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -87,6 +87,8 @@ func (s Secrets) CookieFingerprint(stack string) string {
 const (
 	// AgentUsername is the RabbitMQ user that Warren's agents log in as. See [Secrets.AgentPassword].
 	AgentUsername = "warren-agent"
+	// DefaultUsername is the user in the stack's AMQP URLs if the definitions files have no suitable user.
+	DefaultUsername = "warren-app"
 	// ManagedTag marks the users that Warren created. It grants no permissions.
 	ManagedTag = "warren"
 )

@@ -60,7 +60,8 @@ func TestMetricsPortsArePublishedOnlyWithHosts(t *testing.T) {
 		want []string
 	}{
 		"one engine": {config: topology.Config{TLS: topology.TLSRequired}},
-		"hosts": {topology.Config{Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99"},
+		"hosts": {topology.Config{Hosts: sampleHosts("a", "b", "c"),
+			TLS: topology.TLSOff, VirtualAddress: "192.0.2.99"},
 			topology.PrometheusPort, []string{"192.0.2.1:8405 true"}},
 		"hosts with TLS": {topology.Config{Hosts: sampleHosts("a", "b", "c"), TLS: topology.TLSOptional},
 			topology.PrometheusTLSPort, []string{"192.0.2.1:8406 true"}},
@@ -72,7 +73,11 @@ func TestMetricsPortsArePublishedOnlyWithHosts(t *testing.T) {
 			c, err := stackconfig.New("test", test.config)
 			require.NoError(t, err)
 			var got []string
-			for _, p := range c.Balancers()[0].Ports()[len(c.LoadBalancerPorts()):] {
+			clientPorts := len(c.LoadBalancerPorts())
+			if c.VirtualAddress != "" {
+				clientPorts *= 2
+			}
+			for _, p := range c.Balancers()[0].Ports()[clientPorts:] {
 				got = append(got, fmt.Sprintf("%s:%d %t", p.Address, p.HostPort, p.UsedByOtherHosts))
 			}
 			assert.Equal(t, test.want, got)

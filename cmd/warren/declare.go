@@ -10,13 +10,20 @@ import (
 
 	"warren/definitions"
 	"warren/definitions/live"
+	"warren/infra/deploy"
 	"warren/internal/observe"
+	"warren/internal/terminal"
 	"warren/operate/cluster"
+	"warren/topology"
 )
 
 // errDrift is returned by `warren declare --check` if the cluster differs from the definitions files.
 var errDrift = errors.New("the cluster differs from the definitions files: run `warren declare` to apply " +
 	"them, adding --prune to remove items or --restore-users to undo manual changes to users")
+
+// errOverrides is returned by `warren declare --check` if the cluster has items that defeat the files.
+var errOverrides = errors.New("the cluster has items that defeat the definitions files, and that Warren " +
+	"leaves alone: delete each item that is listed as foreign, or add it to the files")
 
 // declareFlags contains the flags of `warren declare`.
 type declareFlags struct {
@@ -37,12 +44,16 @@ warren:application setting.
 Policies, limits and permissions are updated if they differ from the files. RabbitMQ cannot change an
 existing exchange or queue, so if one differs, the command prints the differences and declares nothing.
 
-Items that the files do not mention are left alone. Nothing is removed unless you pass --prune, which
-only removes items that an earlier version of the files declared. With --prune, you accept that messages
-are lost if clients still publish to a removed queue.
+Users and permissions that have left the stack's files are removed, and the connections that lose access
+are closed. Other items that have left the files are only removed if you pass --prune. With --prune, you
+accept that messages are lost if clients still publish to a removed queue.
 
-The command changes nothing if it would remove a queue that has messages, set a length limit that drops
-messages, or break a dead-letter or alternate route that works. Only --accept-loss overrides that.`,
+Items that the files have never had are left alone. However, --check reports those that defeat the files:
+administrators, further permissions of the files' users, and policies that displace the files' policies.
+
+The command only takes access away, and makes no other change, if it would remove a queue that has messages,
+set a length limit that drops messages, or break a dead-letter or alternate route that works. Only
+--accept-loss overrides that.`,
 		Example: `  # Apply the stack's definitions files
   warren declare
 
@@ -73,7 +84,7 @@ messages, or break a dead-letter or alternate route that works. Only --accept-lo
 
 func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareFlags, files []string) error {
 	if len(files) == 0 {
-		files = live.StackFiles(c.Outputs())
+		files = o.stackFiles(c.Outputs())
 	}
 	state, err := live.Read(cmd.Context(), c)
 	if err != nil {
@@ -98,7 +109,7 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 		Validator: newValidator(cmd, c), Files: files,
 	}
 	if flags.check {
-		driftErr := o.reportDrift(cmd.OutOrStdout(), plan)
+		driftErr := o.reportDrift(cmd.OutOrStdout(), plan, state.Overrides(desired))
 		if err := state.Check(cmd.Context(), desired, plan, applyOptions); err != nil {
 			return fmt.Errorf("the cluster differs from the definitions files, which cannot be applied:\n%w", err)
 		}
@@ -110,6 +121,15 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 	printErr := o.printResults(cmd.OutOrStdout(), results)
 	passwordErr := live.CheckPasswords(results, passwords)
 	return errors.Join(printErr, err, passwordErr)
+}
+
+// stackFiles returns the paths of the stack's definitions files. The stack file takes precedence over the
+// last deployment, so that a user who has moved to a newly listed file is not taken for removed.
+func (o *options) stackFiles(outputs topology.Outputs) []string {
+	if files, isSet := deploy.DefinitionsFiles(".", outputs.Stack); isSet && o.outputsFile == "" {
+		outputs.Application = files
+	}
+	return live.StackFiles(outputs)
 }
 
 // newValidator returns a [live.Validator], which validates definitions on a temporary node before they are
@@ -127,23 +147,32 @@ func readDesiredDefinitions(state *live.State, files []string) (*definitions.App
 	if err != nil {
 		return nil, err
 	}
-	return app.ExpandSecrets(os.LookupEnv)
+	return state.WithDefaultUser(app).ExpandSecrets(os.LookupEnv)
 }
 
 // drift describes an item that differs between the definitions files and the cluster. It is one entry in
 // the JSON output of --check.
 type drift struct {
 	definitions.ID
-	// Verb is the change that `warren declare` would make, such as "update".
+	// Verb is the change that `warren declare` would make, such as "update", or else verbForeign.
 	Verb        definitions.Verb         `json:"action"`
 	Differences []definitions.Difference `json:"differences,omitempty"`
+	// Reason says how a foreign item defeats the files.
+	Reason string `json:"reason,omitempty"`
 }
 
-// reportDrift prints the changes that the plan would make. It returns errDrift if there are any.
-func (o *options) reportDrift(w io.Writer, plan definitions.Plan) error {
+// verbForeign marks a [definitions.Override].
+const verbForeign definitions.Verb = "foreign"
+
+// reportDrift prints the changes that the plan would make, and the overrides. It returns an error if there
+// are any.
+func (o *options) reportDrift(w io.Writer, plan definitions.Plan, overrides []definitions.Override) error {
 	drifts := []drift{}
 	for _, change := range plan.Changes {
-		drifts = append(drifts, drift{change.ID, change.Verb, change.Differences})
+		drifts = append(drifts, drift{ID: change.ID, Verb: change.Verb, Differences: change.Differences})
+	}
+	for _, override := range overrides {
+		drifts = append(drifts, drift{ID: override.ID, Verb: verbForeign, Reason: override.Reason})
 	}
 	if o.json {
 		if err := printJSON(w, drifts); err != nil {
@@ -151,7 +180,7 @@ func (o *options) reportDrift(w io.Writer, plan definitions.Plan) error {
 		}
 	} else {
 		for _, d := range drifts {
-			if err := printChange(w, string(d.Verb), d.ID, "", d.Differences); err != nil {
+			if err := printChange(w, string(d.Verb), d.ID, d.Reason, d.Differences); err != nil {
 				return err
 			}
 		}
@@ -159,10 +188,14 @@ func (o *options) reportDrift(w io.Writer, plan definitions.Plan) error {
 			return err
 		}
 	}
-	if len(drifts) > 0 {
-		return errDrift
+	var errs []error
+	if len(plan.Changes) > 0 {
+		errs = append(errs, errDrift)
 	}
-	return nil
+	if len(overrides) > 0 {
+		errs = append(errs, errOverrides)
+	}
+	return errors.Join(errs...)
 }
 
 // printResults prints the outcome for each definition, as text or as JSON.
@@ -200,11 +233,12 @@ func printChange(
 	if reason != "" {
 		reason = ": " + reason
 	}
-	if _, err := fmt.Fprintf(w, "%-7s  %s%s\n", verb, id, reason); err != nil {
+	if _, err := fmt.Fprintf(w, "%-7s  %s\n", verb, terminal.Escape(id.String()+reason)); err != nil {
 		return err
 	}
 	for _, d := range differences {
-		if _, err := fmt.Fprintf(w, "         %s: %s, wanted %s\n", d.Property, d.Found, d.Want); err != nil {
+		line := fmt.Sprintf("%s: %s, wanted %s", d.Property, d.Found, d.Want)
+		if _, err := fmt.Fprintf(w, "         %s\n", terminal.Escape(line)); err != nil {
 			return err
 		}
 	}

@@ -114,6 +114,8 @@ func addDeploymentFlags(cmd *cobra.Command, flags *deploy.Options) {
 		"remove items that are no longer in the definitions files (refused if they have messages or consumers)")
 	cmd.Flags().BoolVar(&flags.Lost, "lost", false,
 		"confirm that any data that cannot be found is lost; if none is found, create a new cluster")
+	cmd.Flags().BoolVar(&flags.ReplaceSecrets, "replace-secrets", false,
+		"generate new passwords, a new Erlang cookie and a new CA, while all nodes are stopped")
 	addAcceptLossFlag(cmd, &flags.AcceptLoss)
 }
 

@@ -107,7 +107,7 @@ func (o *options) importDefinitions(
 		return err
 	}
 
-	imported := definitions.Import(old, target, existing)
+	imported := definitions.Import(old, target, liveState.WithDefaultUser(existing))
 	// The notes from reading the input come before those from the conversion.
 	imported.Notes = append([]definitions.Note{}, slices.Concat(notes, imported.Notes)...)
 	text, err := definitions.Render(imported.Application)

@@ -165,7 +165,10 @@ func promptForChoices(
 	case strings.HasPrefix(answer, "y"):
 		choices.TLS = topology.TLSRequired
 	case strings.HasPrefix(answer, "n"):
-		choices.TLS = topology.TLSOff
+		// On this machine, the answer is about the loopback address, so it must not outlast a new bindAddress.
+		if len(choices.Hosts) > 0 {
+			choices.TLS = topology.TLSOff
+		}
 	case answer != "":
 		// The answer can be a mode such as "optional". deploy.Create rejects invalid modes.
 		choices.TLS = topology.TLS(answer)

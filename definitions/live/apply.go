@@ -38,8 +38,13 @@ var sequentialKinds = []definitions.Kind{
 type Options struct {
 	// Passwords contains the passwords of the users that have no password hash, by user name.
 	Passwords map[string]string
+	// PasswordSettings contains the stack's other passwords, which Apply records, but does not set.
+	PasswordSettings []definitions.PasswordSetting
+	// GeneratedPassword is [definitions.AccessChange.Generated].
+	GeneratedPassword func(user string) string
 	// Prune removes definitions that were declared earlier and are no longer in the files. It is refused
-	// unless Files includes all of the stack's definitions, or WholeStack is set.
+	// unless Files includes all of the stack's definitions, or WholeStack is set. In both of these cases,
+	// users and permissions are removed even without Prune.
 	Prune bool
 	// Files contains the paths of the files that the desired definitions were read from.
 	Files []string
@@ -101,8 +106,9 @@ func CheckPasswords(results []Result, passwords map[string]string) error {
 
 // Apply brings the cluster in line with the desired definitions.
 //
-// If [State.Check] refuses the changes, Apply changes only user passwords. Passwords are always changed,
-// because the stack outputs already contain the new ones.
+// Apply first takes access away, even if [State.Check] refuses the other changes: it changes passwords,
+// narrows permissions, removes users and permissions, and closes the connections that had the old access. It
+// changes nothing if [State.PlanAccess] fails.
 //
 // The cluster keeps a record of the definitions that are "owned", which means that they were declared from
 // files and may be pruned later. After an error, the results describe the changes that were applied before
@@ -110,17 +116,25 @@ func CheckPasswords(results []Result, passwords map[string]string) error {
 func (s *State) Apply(
 	ctx context.Context, desired *definitions.Application, options Options,
 ) ([]Result, error) {
-	if err := options.checkPrune(s.Outputs()); err != nil {
+	if err := options.checkWholeStack(s.Outputs()); err != nil && options.Prune {
 		return nil, err
 	}
 	plan := definitions.Diff(desired, s.Actual, s.Owned, options.Passwords)
+	access, err := s.PlanAccess(desired, plan, options)
+	if err != nil {
+		return nil, fmt.Errorf("nothing was changed:\n%w", err)
+	}
 	if len(plan.Changes) > 0 {
 		if err := s.GrantAdministrator(ctx); err != nil {
 			return nil, err
 		}
 	}
-	r := &applier{state: s, desired: desired, options: options, hashes: map[string]string{}}
-	r.schedule = newSchedule(s.Actual, desired, plan, options.Prune)
+	if err := s.saveAccess(ctx, access.Record); err != nil {
+		return nil, err
+	}
+
+	r := &applier{state: s, desired: desired, options: options, access: access, hashes: map[string]string{}}
+	r.schedule = newSchedule(s.Actual, desired, access.OtherChanges(plan), options.Prune)
 	skipped, err := r.apply(ctx, plan)
 	if err != nil {
 		saveErr := r.recordResults(ctx)
@@ -133,22 +147,12 @@ func (s *State) Apply(
 func (r *applier) apply(
 	ctx context.Context, plan definitions.Plan,
 ) (skipped []definitions.Change, err error) {
-	passwordChanges := slices.DeleteFunc(slices.Clone(plan.Changes), func(c definitions.Change) bool {
-		return !changesPassword(c)
-	})
-	if err := r.declareAll(ctx, passwordChanges); err != nil {
+	if err := r.takeAccessAway(ctx); err != nil {
 		return nil, err
 	}
-	// Record the new passwords right away. Otherwise a later run would assume that they were changed outside
-	// Warren.
-	if len(passwordChanges) > 0 {
-		if err := r.recordResults(ctx); err != nil {
-			return nil, err
-		}
-	}
 	if err := r.check(ctx, plan); err != nil {
-		if len(passwordChanges) > 0 {
-			return nil, fmt.Errorf("only passwords were changed:\n%w", err)
+		if len(r.results) > 0 {
+			return nil, fmt.Errorf("only passwords and permissions were changed:\n%w", err)
 		}
 		return nil, fmt.Errorf("nothing was changed:\n%w", err)
 	}
@@ -159,8 +163,6 @@ func (r *applier) apply(
 		var batch []definitions.Change
 		for _, change := range group {
 			switch {
-			case changesPassword(change):
-				// Password changes were applied above.
 			case change.Verb == definitions.Restore && !r.options.RestoreUsers, r.needsDeletedUser(change):
 				r.skip(change)
 				skipped = append(skipped, change)
@@ -173,7 +175,7 @@ func (r *applier) apply(
 		}
 	}
 	if !r.options.Prune {
-		for _, change := range plan.WithVerb(definitions.Remove) {
+		for _, change := range r.access.OtherChanges(plan).WithVerb(definitions.Remove) {
 			r.skip(change)
 			skipped = append(skipped, change)
 		}
@@ -237,7 +239,9 @@ func (s *State) GrantAdministrator(ctx context.Context) error {
 func (s *State) Check(
 	ctx context.Context, desired *definitions.Application, plan definitions.Plan, options Options,
 ) error {
-	return s.check(ctx, plan, newSchedule(s.Actual, desired, plan, options.Prune), options)
+	_, accessErr := s.PlanAccess(desired, plan, options)
+	return errors.Join(accessErr,
+		s.check(ctx, plan, newSchedule(s.Actual, desired, plan, options.Prune), options))
 }
 
 func (s *State) check(ctx context.Context, plan definitions.Plan, schedule schedule, options Options) error {
@@ -257,7 +261,8 @@ func (s *State) check(ctx context.Context, plan definitions.Plan, schedule sched
 		}
 	}
 	removals := slices.Concat(schedule.removals...)
-	refusals = append(refusals, s.checkRemovals(ctx, removals, idsOf(removals), options.AcceptLoss))
+	removing := idsOf(plan.WithVerb(definitions.Remove))
+	refusals = append(refusals, s.checkRemovals(ctx, removals, removing, options.AcceptLoss))
 	if !options.AcceptLoss {
 		refusals = append(refusals, s.checkTruncation(ctx, schedule.truncation.Limits))
 		refusals = append(refusals, checkRoutes(schedule.routes))
@@ -294,8 +299,8 @@ func (e *UnchangeableError) Error() string {
 	other := e.Change.Name + "-2"
 	fmt.Fprintf(&b, "\n  or rename it to %s in the file, including in its bindings, and move the messages "+
 		"before you declare it again:", other)
-	b.WriteString("\n    " + terminal.ShellJoin("warren", "move-queue", e.Change.Name, other,
-		"--vhost", e.Change.VHost, "--stack", e.Stack))
+	command := []string{"warren", "move-queue", "--vhost", e.Change.VHost, "--stack", e.Stack}
+	b.WriteString("\n    " + terminal.ShellJoin(append(command, terminal.Operands(e.Change.Name, other)...)...))
 	return b.String()
 }
 
@@ -314,6 +319,7 @@ type applier struct {
 	state    *State
 	desired  *definitions.Application
 	options  Options
+	access   AccessPlan
 	schedule schedule
 	results  []Result
 	// hashes contains the current password hashes, by user name.
@@ -352,11 +358,7 @@ func (r *applier) recordResults(ctx context.Context) error {
 
 // needsDeletedUser reports whether a change depends on a user that was deleted and is not being restored.
 func (r *applier) needsDeletedUser(change definitions.Change) bool {
-	user := change.Want.Text("user")
-	if change.Kind == definitions.UserLimits {
-		user = change.Name
-	}
-	return user != "" && slices.Contains(r.deletedUsers, user)
+	return slices.Contains(r.deletedUsers, change.Want.User())
 }
 
 // skip records that a change was not applied, and why.
@@ -433,15 +435,7 @@ func (r *applier) removeAll(ctx context.Context) error {
 	removals := slices.Concat(r.schedule.removals...)
 	removing := idsOf(removals)
 	remove := func(ctx context.Context, change definitions.Change) error {
-		existing, _ := r.state.Actual.Find(change.ID)
-		err := r.declareInterim(ctx, change.ID)
-		if err == nil {
-			err = r.state.remove(ctx, existing, removing, r.options.AcceptLoss)
-		}
-		if err != nil {
-			return fmt.Errorf("removing %s: %w", change.ID, err)
-		}
-		return nil
+		return r.remove(ctx, change, removing)
 	}
 	hasCounted := false
 	for _, batch := range r.schedule.removals {
@@ -454,6 +448,21 @@ func (r *applier) removeAll(ctx context.Context) error {
 		if err := r.applyConcurrently(ctx, batch, remove); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// remove applies one removal. removing contains all definitions that are being removed with it.
+func (r *applier) remove(
+	ctx context.Context, change definitions.Change, removing map[definitions.ID]bool,
+) error {
+	existing, _ := r.state.Actual.Find(change.ID)
+	err := r.declareInterim(ctx, change.ID)
+	if err == nil {
+		err = r.state.remove(ctx, existing, removing, r.options.AcceptLoss)
+	}
+	if err != nil {
+		return fmt.Errorf("removing %s: %w", change.ID, err)
 	}
 	return nil
 }

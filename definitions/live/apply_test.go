@@ -18,6 +18,9 @@ import (
 // definitions that Warren has declared from files.
 const saveOwnedRequest = "PUT global-parameters/" + definitions.OwnersParameter
 
+// saveAccessRequest is the same for the record of the access that has been taken away.
+const saveAccessRequest = "PUT global-parameters/" + definitions.AccessParameter
+
 // declare declares an application on an empty cluster.
 func declare(t *testing.T, b *fakeBroker, app *definitions.Application) error {
 	t.Helper()
@@ -67,7 +70,7 @@ func TestAppliedChangesAreRecordedAfterAFailure(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
 		b := &fakeBroker{onChange: func(_ *http.Request, change string) int {
-			if interrupted {
+			if interrupted && change == "PUT users/u" {
 				interrupt()
 			}
 			if change == "PUT queues/%2F/q" {
@@ -196,10 +199,10 @@ func TestPasswordsChangeEvenIfOtherChangesAreRefused(t *testing.T) {
 	desired := parse(t, "users: [{name: app}]\nqueues: [{name: q, arguments: {x-max-length: 2}}]")
 	options := Options{Passwords: map[string]string{"app": "new"}}
 	results, err := state.Apply(t.Context(), desired, options)
-	require.ErrorContains(t, err, "only passwords were changed:")
+	require.ErrorContains(t, err, "only passwords and permissions were changed:")
 	require.Len(t, results, 1)
 	assert.Equal(t, Updated, results[0].Outcome)
-	assert.Equal(t, []string{"PUT users/app", saveOwnedRequest}, b.changes)
+	assert.Equal(t, []string{saveAccessRequest, "PUT users/app", saveOwnedRequest, saveAccessRequest}, b.changes)
 
 	// The fake broker does not record request bodies, so compute the hash again to check it.
 	id := definitions.ID{Kind: definitions.User, Name: "app"}
@@ -221,8 +224,8 @@ func TestUnchangeableErrorExplainsTheRemedy(t *testing.T) {
 	}
 	assert.Contains(t, errorFor("classic"),
 		"or rename it to orders-2 in the file, including in its bindings, and move "+
-			"the messages before you declare it again:\n    warren move-queue orders orders-2 --vhost shop --stack "+
-			"prod")
+			"the messages before you declare it again:\n    warren move-queue --vhost shop --stack prod "+
+			"orders orders-2")
 	assert.Contains(t, errorFor("stream"), "declare a stream with another name")
 	assert.NotContains(t, errorFor("stream"), "move-queue")
 }

@@ -53,6 +53,9 @@ func (b *fakeBroker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := strings.TrimPrefix(r.URL.EscapedPath(), "/api/")
 	if r.Method == http.MethodGet {
 		answer, exists := b.responses[path]
+		if !exists && strings.HasPrefix(path, "connections/username/") {
+			answer, exists = "[]", true
+		}
 		count := b.getCount.Add(1)
 		if count <= b.getsWithoutStatistics && strings.HasPrefix(path, "nodes/") {
 			// Without statistics, only the node's name is known. RabbitMQ encodes an object without fields as [].

@@ -131,7 +131,7 @@ func readAndParse(t *testing.T, c *cluster.Cluster, file string) (*live.State, *
 	require.NoError(t, err)
 	app, err := definitions.Parse(target, definitions.Source{Name: "app.yaml", Text: []byte(file)})
 	require.NoError(t, err)
-	return state, app
+	return state, state.WithDefaultUser(app)
 }
 
 // applyFile applies a definitions file to the cluster, and returns the number of definitions with each
@@ -389,6 +389,11 @@ func testExportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
 	}
 	pruneAll(t, c)
 
+	_, err = applyFile(t, c, string(exported), live.Options{})
+	require.ErrorContains(t, err, "user u3 would get a password back")
+	for user := range passwords {
+		passwords[user] += "-second"
+	}
 	_, err = applyFile(t, c, string(exported), live.Options{})
 	require.NoError(t, err)
 	restoredState, restored := readAndParse(t, c, string(exported))

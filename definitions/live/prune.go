@@ -37,30 +37,40 @@ func StackFiles(outputs topology.Outputs) []string {
 	return files
 }
 
-// checkPrune returns an error if pruning would remove definitions that the stack still declares, only because
-// they are not among the desired definitions.
-func (o Options) checkPrune(outputs topology.Outputs) error {
-	if !o.Prune || o.WholeStack {
+// checkWholeStack returns an error unless the desired definitions include all that the stack declares. Only
+// then may the definitions that are not among them be removed.
+func (o Options) checkWholeStack(outputs topology.Outputs) error {
+	if o.WholeStack {
 		return nil
 	}
 	if outputs.InlineDefinitions {
 		return fmt.Errorf("--prune would remove the items that the Pulumi program defines: run `%s=1 pulumi "+
 			"up` instead", topology.PruneVariable)
 	}
-	passed := map[string]bool{}
-	for _, file := range o.Files {
-		if path, err := filepath.Abs(file); err == nil {
-			passed[path] = true
-		}
-	}
-	for i, file := range StackFiles(outputs) {
-		path, err := filepath.Abs(file)
-		if err != nil || !passed[path] {
+	passed := absolutePaths(o.Files)
+	for i, file := range absolutePaths(StackFiles(outputs)) {
+		if !slices.Contains(passed, file) {
 			return fmt.Errorf("--prune would remove everything that %s declares: pass that file too, or omit "+
 				"--prune", outputs.Application[i])
 		}
 	}
 	return nil
+}
+
+func absolutePaths(files []string) (paths []string) {
+	for _, file := range files {
+		paths = append(paths, absolutePath(file))
+	}
+	return paths
+}
+
+// absolutePath returns file itself if there is no working directory.
+func absolutePath(file string) string {
+	path, err := filepath.Abs(file)
+	if err != nil {
+		return file
+	}
+	return path
 }
 
 // inUseError explains why a definition cannot be removed.
@@ -285,8 +295,8 @@ func (s *State) usesOfVHost(
 ) ([]string, error) {
 	var reasons []string
 	if vhost, _ := s.Actual.Find(id); vhost.Properties[definitions.KeyProtected] == true {
-		reasons = append(reasons, "is protected from deletion until you run `"+
-			terminal.ShellJoin("rabbitmqctl", "disable_vhost_deletion_protection", id.Name)+"`")
+		reasons = append(reasons, "is protected from deletion until you run `rabbitmqctl "+
+			"disable_vhost_deletion_protection "+terminal.ShellJoin(terminal.Operands(id.Name)...)+"`")
 	}
 	exclusive, remainingQueueCount, err := s.countQueues(ctx, id, removing)
 	if err != nil {

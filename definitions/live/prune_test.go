@@ -310,5 +310,5 @@ func TestPruningNeedsAllDefinitionsOfTheStack(t *testing.T) {
 	require.NoError(t, prune("other.yaml"), "the stack declares nothing")
 	outputs.InlineDefinitions = true
 	require.ErrorContains(t, prune("other.yaml"), "that the Pulumi program defines")
-	require.NoError(t, Options{Prune: true, WholeStack: true}.checkPrune(outputs))
+	require.NoError(t, Options{Prune: true, WholeStack: true}.checkWholeStack(outputs))
 }

@@ -47,6 +47,8 @@ type State struct {
 	// Plugins lists the plugins that are enabled on the node.
 	Plugins []string
 
+	// access is the cluster's record of the access that has been taken away.
+	access  definitions.AccessRecord
 	cluster Cluster
 	node    topology.NodeOutput
 	// evaluate evaluates Erlang code on node. It is nil for a [Remote].
@@ -122,7 +124,7 @@ func (s *State) Refresh(ctx context.Context) (err error) {
 		return err
 	}
 
-	s.Owned, err = definitions.OwnedInExport(export)
+	s.Owned, s.access, err = definitions.RecordsInExport(export)
 	if err != nil {
 		return err
 	}
@@ -162,6 +164,20 @@ func (s *State) Target() (definitions.Target, error) {
 // agent's user.
 func (s *State) reservedUsers() []string {
 	return []string{s.cluster.Outputs().Username, topology.AgentUsername}
+}
+
+// WithDefaultUser returns the application with the stack's default user added, if the stack has one. Only a
+// deployment creates or removes that user, because it is part of the stack outputs.
+func (s *State) WithDefaultUser(app *definitions.Application) *definitions.Application {
+	if _, exists := s.Outputs().Users[topology.DefaultUsername]; !exists {
+		return app
+	}
+	return app.WithDefaultUser()
+}
+
+// Overrides returns the cluster's definitions that defeat the desired ones; see [definitions.Overrides].
+func (s *State) Overrides(desired *definitions.Application) []definitions.Override {
+	return definitions.Overrides(desired, s.Actual, s.Owned, s.reservedUsers())
 }
 
 // Export returns the cluster's definitions as a definitions file, without passwords and without Warren's

@@ -32,8 +32,8 @@ func TestTutorialsSetupRuns(t *testing.T) {
 	require.NoError(t, err)
 	countByOutcome, err := applyFile(t, c, string(content), live.Options{})
 	require.NoError(t, err)
-	// The three definitions are the queue, the exchange and the binding.
-	assert.Equal(t, map[live.Outcome]int{live.Present: 3}, countByOutcome,
+	// The definitions are the queue, the exchange, the binding, and the default user with its permission.
+	assert.Equal(t, map[live.Outcome]int{live.Present: 5}, countByOutcome,
 		"the deployment should have declared all definitions")
 
 	// These three calls repeat the requests of the tutorial's setup script.

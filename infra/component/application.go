@@ -26,6 +26,7 @@ import (
 	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/suggest"
+	"warren/internal/terminal"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -40,7 +41,7 @@ const userPasswordsKey = "userPasswords"
 
 // readApplication parses the definitions in inline, which the Pulumi program supplies as text, and those in
 // the cluster's definitions files. The paths of the files are relative to the directory project. The error
-// lists every problem in the definitions.
+// lists every problem in the definitions. The result has a user for the stack's AMQP URLs.
 func readApplication(
 	project string, cluster *topology.Cluster, inline string,
 ) (*definitions.Application, error) {
@@ -58,9 +59,19 @@ func readApplication(
 		}
 		sources = append(sources, definitions.Source{Name: file, Text: text})
 	}
-	return definitions.Parse(definitions.Target{
+	app, err := definitions.Parse(definitions.Target{
 		Series: cluster.Series, Plugins: cluster.Plugins, ReservedUsers: cluster.ManagedUsers(),
 	}, sources...)
+	if err != nil || firstUser(cluster, app) != "" {
+		return app, err
+	}
+	app = app.WithDefaultUser()
+	if firstUser(cluster, app) == "" {
+		user, _ := app.Find(definitions.ID{Kind: definitions.User, Name: topology.DefaultUsername})
+		return nil, topology.Problems{user.Problem("is needed for the output amqpUrl",
+			"give it a permission, and neither a password_hash nor the tag administrator")}
+	}
+	return app, nil
 }
 
 // checkPasswords returns an error if a password is empty, or belongs to a user whose password the stack
@@ -73,7 +84,9 @@ func checkPasswords(passwords map[string]string, app *definitions.Application) e
 		switch {
 		case !slices.Contains(users, name):
 			problems.Add(key, "is for a user whose password the stack does not generate",
-				"add the user to the definitions, without a password_hash"+suggest.DidYouMean(name, users))
+				"remove it with `"+terminal.ShellJoin("warren", "pulumi", "config", "rm", "--path",
+					"warren:"+userPasswordsKey+"["+strconv.Quote(name)+"]")+
+					"`, or add the user to the definitions without a password_hash"+suggest.DidYouMean(name, users))
 		case passwords[name] == "":
 			problems.Add(key, "is empty", "set it, or remove it to have one generated")
 		}
@@ -96,14 +109,14 @@ func userOutputs(
 }
 
 // firstUser returns the user whose credentials appear in the stack's AMQP URLs. This is the first user in
-// the definitions files who has permissions and whose password the stack knows. It returns an empty string
-// if there is no such user.
+// the definitions files who has permissions, whose password the stack knows, and who is no administrator. It
+// returns an empty string if there is no such user.
 func firstUser(cluster *topology.Cluster, app *definitions.Application) string {
 	users := slices.DeleteFunc(app.OfKind(definitions.User), func(user definitions.Item) bool {
 		_, hashed := user.PasswordHash()
-		return hashed || !slices.ContainsFunc(app.OfKind(definitions.Permission), func(p definitions.Item) bool {
-			return p.Text("user") == user.Name
-		})
+		hasPermission := slices.ContainsFunc(app.OfKind(definitions.Permission),
+			func(p definitions.Item) bool { return p.Name == user.Name })
+		return hashed || !hasPermission || user.IsAdministrator()
 	})
 	if len(users) == 0 {
 		return ""
@@ -157,13 +170,26 @@ func (d *deployment) planApplication(ctx *pulumi.Context, state *live.State, rea
 	for _, item := range d.app.Items {
 		d.changes = append(d.changes, "? "+item.String())
 	}
+	if readErr != nil {
+		if err := d.checkPasswordsUnchanged(); err != nil {
+			return err
+		}
+	} else {
+		// The agent's user has logged in, so the cookie, from which passwords are generated, is not new.
+		d.earlierPassword = d.Secrets.UserPassword
+		// Passwords do not depend on environment variables, and some take effect before the last step.
+		diff := definitions.Diff(d.app, state.Actual, state.Owned, passwords)
+		if _, err := state.PlanAccess(d.app, diff, d.applyOptions()); err != nil {
+			return fmt.Errorf("nothing was changed:\n%w", err)
+		}
+	}
 	// err is from ExpandSecrets, and lists the environment variables that are missing.
 	if err != nil {
 		return warn(err.Error() + ". Without them, the deployment fails at its last step")
 	}
 	if readErr != nil {
 		return warn("the cluster's users and queues could not be read from any node. Missing definitions will " +
-			"be created at the end of the deployment, and nothing will be removed")
+			"be created at the end of the deployment. Only users and permissions will be removed")
 	}
 
 	diff := definitions.Diff(desired, state.Actual, state.Owned, passwords)
@@ -182,7 +208,15 @@ func (d *deployment) planApplication(ctx *pulumi.Context, state *live.State, rea
 	}
 
 	d.changes = describeChanges(diff.WithVerb(definitions.Create, definitions.Update, definitions.Restore))
-	removals := describeChanges(diff.WithVerb(definitions.Remove))
+	access, err := state.PlanAccess(desired, diff, d.applyOptions())
+	if err != nil {
+		return err
+	}
+	d.changes = append(d.changes, describeAccess(access)...)
+	if len(d.changes) == 0 && !access.IsRecorded {
+		d.changes = []string{"~ the cluster's record of passwords"}
+	}
+	removals := describeChanges(access.OtherChanges(diff).WithVerb(definitions.Remove))
 	if d.prune || len(removals) == 0 {
 		d.changes = append(d.changes, removals...)
 		return nil
@@ -240,7 +274,7 @@ func describeChanges(changes []definitions.Change) (lines []string) {
 		if change.Verb == definitions.Restore {
 			line += "\n    this was changed manually: run `warren declare --restore-users` to undo the change"
 		}
-		lines = append(lines, line)
+		lines = append(lines, terminal.EscapeLines(line))
 	}
 	return lines
 }
@@ -289,6 +323,7 @@ func (d *deployment) declareApplication(
 func (d *deployment) applyOptions() live.Options {
 	return live.Options{
 		Passwords: live.Passwords(d.outputs), Prune: d.prune, WholeStack: true, AcceptLoss: preflight.AcceptsLoss(),
+		PasswordSettings: d.passwordSettings(), GeneratedPassword: d.earlierPassword,
 	}
 }
 

@@ -80,7 +80,7 @@ func TestDefinitionsFilesAreRead(t *testing.T) {
 	dir, cluster = clusterWithDefinitions(t)
 	app, err = readApplication(dir, cluster, "")
 	require.NoError(t, err)
-	assert.Empty(t, app.Items)
+	assert.Equal(t, []string{topology.DefaultUsername}, app.UsersWithoutHash())
 }
 
 // permissionsFor returns a permissions section that grants permissions to the given users.
@@ -111,8 +111,9 @@ func TestTheStacksEndpointsAreForTheFirstUser(t *testing.T) {
 			"orders}]" +
 			permissionsFor("orders")}, "orders"},
 		"hashes only": {
-			[]string{"users: [{name: a, password_hash: " + fakePasswordHash + "}, {name: b, password_hash: ''}]"}, ""},
-		"no users": {nil, ""},
+			[]string{"users: [{name: a, password_hash: " + fakePasswordHash + "}, {name: b, password_hash: ''}]"},
+			topology.DefaultUsername},
+		"no users": {nil, topology.DefaultUsername},
 	} {
 		dir, cluster := clusterWithDefinitions(t, test.files...)
 		app, err := readApplication(dir, cluster, "")

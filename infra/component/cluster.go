@@ -1,7 +1,6 @@
 package component
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -39,7 +38,7 @@ type Cluster struct {
 	Formed pulumi.StringOutput
 
 	// AMQPURL is the load-balanced endpoint for clients outside the network. It contains the credentials of
-	// the application's first user with permissions, or of the administrator if there is no such user, and is
+	// the application's first user with permissions, or of "warren-app" if there is no such user, and is
 	// therefore a secret. Like the other URLs, it only resolves once the cluster is ready, so resources that
 	// use it wait for the cluster.
 	AMQPURL pulumi.StringOutput
@@ -293,16 +292,13 @@ var SecretOutputs = []string{
 // correct. [preflight.LastDeployment.CheckAccess] makes sure that commands can still log in with them.
 func (d *deployment) exportOutputs(ctx *pulumi.Context) error {
 	c := d.cluster
-	out := d.outputs
-	user := firstUser(d.Topology, d.app)
-	if user != "" {
-		out = out.AsUser(user)
-	}
+	currentUser := firstUser(d.Topology, d.app)
+	out := d.outputs.AsUser(currentUser)
 	previousUser := d.Live.Last.AMQPUser
-	currentUser := cmp.Or(user, out.Username)
 	if previousUser != "" && previousUser != currentUser {
 		warning := fmt.Sprintf("the output amqpUrl changes from user %s to user %s, because it always uses the "+
-			"first user in the definitions files", previousUser, currentUser)
+			"first user in the definitions files who is no administrator, or %s if there is none", previousUser,
+			currentUser, topology.DefaultUsername)
 		if err := ctx.Log.Warn(warning, &pulumi.LogArgs{Resource: c}); err != nil {
 			return err
 		}

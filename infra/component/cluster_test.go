@@ -237,7 +237,7 @@ func TestUploads(t *testing.T) {
 }
 
 func TestPortsAreBound(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, topology.Config{BindAddress: "192.0.2.7"})
+	r := declare(t, &enginetest.Fake{}, topology.Config{BindAddress: "192.0.2.7", TLS: topology.TLSOff})
 
 	published := map[string][]float64{}
 	for _, res := range r.OfType(pulumitest.Container) {

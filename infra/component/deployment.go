@@ -66,8 +66,9 @@ type deployment struct {
 
 	// Owner identifies the Pulumi state. It is a label on all the cluster's Docker objects.
 	Owner string
-	// Secrets contains the configured or generated passwords and the Erlang cookie.
-	Secrets topology.Secrets
+	// Secrets contains the configured or generated passwords and the Erlang cookie. generated contains the
+	// values that apply unless others are configured.
+	Secrets, generated topology.Secrets
 	// TLS contains the cluster's certificates and their keys.
 	TLS certificates
 	// stashes lists the resources that store the owner, the secrets and the CA. A stash is a Pulumi resource
@@ -90,6 +91,9 @@ type deployment struct {
 	// changed. knownDefinitions contains other definitions that those items may refer to.
 	itemsToValidate  []definitions.Item
 	knownDefinitions []*definitions.Application
+	// earlierPassword returns the password that earlier deployments have generated for a user. It is nil if
+	// that is unknown.
+	earlierPassword func(user string) string
 	// prune is true if the deployment removes definitions that are no longer in the files.
 	prune bool
 	// reconciled resolves when the cluster has exactly the desired nodes and is serving clients.
@@ -116,6 +120,11 @@ func (d *deployment) run(ctx *pulumi.Context) (*Cluster, error) {
 	}
 	if err := d.Live.CheckData(d.Topology); err != nil {
 		return nil, err
+	}
+	if last := d.Live.Last; last.Deployed {
+		if err := stackconfig.CheckTLSDefault(d.args.Settings, last.TLS); err != nil {
+			return nil, err
+		}
 	}
 	if err := d.register(ctx); err != nil {
 		return nil, err
@@ -276,6 +285,9 @@ func (d *deployment) runPreflightChecks(ctx *pulumi.Context) error {
 	var selfTestGroup sync.WaitGroup
 	selfTestGroup.Go(func() { d.selfTest, selfTestErr = d.runSelfTest(ctx) })
 	desired := preflight.Desired(d.Topology, d.Secrets.ErlangCookie, d.Owner)
+	if replacesSecrets() {
+		desired.Cookie = "" // All nodes are stopped, so they get the new cookie together.
+	}
 	report, checkErr := preflight.Check(ctx.Context(), d.Engines, d.Topology, d.Live, desired)
 	receiversErr := report.CheckReceivers(ctx.Context(), d.Engines, d.Topology, d.args.AlertReceivers)
 	rulesErr := report.CheckRuleFiles(ctx.Context(), d.Engines, d.Topology, d.ruleFiles)

@@ -26,7 +26,7 @@ func threeHosts() []topology.Host {
 const dockerProviderType = "pulumi:providers:docker"
 
 func TestEveryHostHasAProvider(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, topology.Config{Hosts: threeHosts()})
+	r := declare(t, &enginetest.Fake{}, topology.Config{Hosts: threeHosts(), TLS: topology.TLSOff})
 	providers := r.OfType(dockerProviderType)
 	assert.Len(t, providers, 3)
 	assert.Equal(t, "unix:///run/h1.sock", providers["engine-h1"].Inputs["host"].StringValue())
@@ -56,7 +56,7 @@ func TestEveryHostHasAProvider(t *testing.T) {
 }
 
 func TestContainersAreReachedFromOtherHosts(t *testing.T) {
-	config := topology.Config{Hosts: threeHosts()}
+	config := topology.Config{Hosts: threeHosts(), TLS: topology.TLSOff}
 	containers := declare(t, &enginetest.Fake{}, config).OfType(pulumitest.Container)
 	// ports maps each published port of a container to the IP address on which it is published.
 	ports := func(name string) map[float64]string {
@@ -188,7 +188,8 @@ func TestResourcesOnAnUnreachableHostAreLeftUnchanged(t *testing.T) {
 }
 
 func TestHostsOfLoadBalancersShareTheVirtualAddress(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, topology.Config{Hosts: threeHosts(), VirtualAddress: "192.0.2.99"})
+	r := declare(t, &enginetest.Fake{},
+		topology.Config{Hosts: threeHosts(), VirtualAddress: "192.0.2.99", TLS: topology.TLSOff})
 	containers := r.OfType(pulumitest.Container)
 	require.Contains(t, containers, "haproxy-h1-keepalived")
 	assert.NotContains(t, containers, "haproxy-h3-keepalived", "h3 has no load balancer")
@@ -205,17 +206,19 @@ func TestHostsOfLoadBalancersShareTheVirtualAddress(t *testing.T) {
 		"/etc/warren/serve-keepalived": "0555", "/etc/warren/check-haproxy": "0555",
 		"/etc/warren/keepalived.conf": "0444",
 	}, keepalived.Permissions())
+	addresses := map[float64][]string{}
 	for _, p := range pulumitest.Array(containers["haproxy-h1"].Inputs["ports"]) {
-		want := "0.0.0.0" // The host may not have the virtual address yet.
-		if p.ObjectValue()["external"].NumberValue() == topology.BalancerMetricsPort {
-			want = "192.0.2.1"
-		}
-		assert.Equal(t, want, p.ObjectValue()["ip"].StringValue())
+		port := p.ObjectValue()["external"].NumberValue()
+		addresses[port] = append(addresses[port], p.ObjectValue()["ip"].StringValue())
 	}
+	both := []string{"192.0.2.1", "192.0.2.99"}
+	assert.Equal(t, map[float64][]string{
+		5670: both, 15670: both, 8404: both, topology.BalancerMetricsPort: {"192.0.2.1"},
+	}, addresses)
 	assert.Equal(t, "192.0.2.1", pulumitest.Array(containers["rabbit1"].Inputs["ports"])[0].
 		ObjectValue()["ip"].StringValue(), "nodes still publish on their host's address")
 
-	without := declare(t, &enginetest.Fake{}, topology.Config{Hosts: threeHosts()})
+	without := declare(t, &enginetest.Fake{}, topology.Config{Hosts: threeHosts(), TLS: topology.TLSOff})
 	for name := range without.OfType(pulumitest.Container) {
 		assert.NotContains(t, name, topology.KeepalivedHost)
 	}

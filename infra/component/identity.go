@@ -16,6 +16,9 @@ import (
 // stored in the stack's state, so they do not change with the passphrase, the directory or the
 // configuration. Secrets in the component's arguments override those in the state.
 func (d *deployment) loadIdentity(ctx *pulumi.Context) error {
+	if err := d.checkReplacingSecrets(); err != nil {
+		return err
+	}
 	inUse := d.Live.Last.Deployed && len(d.Live.Containers) > 0
 	// rand.Text returns 128 random bits as letters and digits, which need no quoting in any file or URL.
 	owner, err := d.stash(ctx, topology.OwnerResource, pulumi.String(rand.Text()), inUse)
@@ -29,23 +32,29 @@ func (d *deployment) loadIdentity(ctx *pulumi.Context) error {
 		return err
 	}
 	d.Owner, _ = owner.(string)
-	d.Secrets = withDefaults(d.args.Secrets, topology.Secrets{
+	d.generated = topology.Secrets{
 		AdminPassword: secrets["adminPassword"], StatsPassword: secrets["statsPassword"],
 		ErlangCookie: secrets["erlangCookie"],
-	})
+	}
+	d.Secrets = withDefaults(d.args.Secrets, d.generated)
 	return nil
 }
 
 // stash declares a resource that stores a value in the state permanently. The resource's name is derived
 // from part. In the first deployment, stash stores and returns initial. In later deployments, it returns
-// the stored value. inUse reports whether the cluster already uses a value; see keepIdentity.
+// the stored value. inUse reports whether the cluster already uses a value; see keepIdentity. A
+// deployment that replaces the stack's secrets stores initial again, except for the owner.
 func (d *deployment) stash(ctx *pulumi.Context, part string, initial pulumi.Input, inUse bool) (any, error) {
 	keep, err := keepIdentity(ctx, d.name(part), inUse)
 	if err != nil {
 		return nil, err
 	}
-	stash, err := pulumi.NewStash(ctx, d.name(part), &pulumi.StashArgs{Input: initial},
-		keep, pulumi.Parent(d.cluster), pulumi.IgnoreChanges([]string{"input"}))
+	option := pulumi.Composite(keep, pulumi.IgnoreChanges([]string{"input"}))
+	if replacesSecrets() && part != topology.OwnerResource {
+		option = pulumi.ReplaceOnChanges([]string{"input"})
+	}
+	stash, err := pulumi.NewStash(ctx, d.name(part), &pulumi.StashArgs{Input: initial}, option,
+		pulumi.Parent(d.cluster))
 	if err != nil {
 		return nil, err
 	}

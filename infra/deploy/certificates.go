@@ -31,7 +31,8 @@ func (s *Stack) Authority(ctx context.Context) (*certificate.Authority, error) {
 	}
 	// The CA is stored in a stash, which is a Pulumi resource that only holds a value in the state.
 	for _, stash := range st.ofType(stashType) {
-		if !strings.HasSuffix(stash.text("urn"), "::"+topology.AuthorityResource) {
+		// A CA that has been replaced stays in the state until a deployment succeeds.
+		if !strings.HasSuffix(stash.text("urn"), "::"+topology.AuthorityResource) || stash["delete"] == true {
 			continue
 		}
 		var stored struct{ Certificate, Key string }

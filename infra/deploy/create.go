@@ -119,7 +119,6 @@ func (c Choices) render(ctx context.Context, dir, stack string) (map[string][]by
 		return nil, errors.Join(problems...)
 	}
 	if len(c.Hosts) > 0 {
-		config.TLS = cmp.Or(c.TLS, topology.TLSRequired)
 		config.Nodes.Count = len(c.Hosts)
 	}
 	dir, err := filepath.Abs(dir)
@@ -144,6 +143,7 @@ func (c Choices) render(ctx context.Context, dir, stack string) (map[string][]by
 		"Nodes":        len(cluster.Nodes),
 		"Hosts":        cluster.Hosts,
 		"TLS":          string(cluster.TLS),
+		"StatesTLS":    c.TLS != "" || cluster.HasTLS(),
 		"Monitoring":   c.Monitoring,
 	}
 	// Someone who uses Warren's own RabbitMQ image may not have access to a registry, so use Warren's

@@ -83,6 +83,20 @@ func TestNewProjectUsesProductionDefaults(t *testing.T) {
 	assert.Equal(t, "amqps://admin:@192.0.2.1:5671/%2F", c.Outputs(topology.Secrets{}).AMQPURL)
 }
 
+func TestANewStackGetsTLSWithAReachableAddress(t *testing.T) {
+	for chosen, want := range map[topology.TLS]topology.TLS{
+		"": topology.TLSRequired, topology.TLSOff: topology.TLSOff,
+	} {
+		dir := newEmptyDir(t)
+		createStack(t, dir, "prod", Choices{TLS: chosen})
+		s, err := readSettings(dir, "prod", []string{"warren:bindAddress=0.0.0.0"})
+		require.NoError(t, err)
+		cluster, err := stackconfig.Parse("prod", s.warrenSettings())
+		require.NoError(t, err)
+		assert.Equal(t, want, cluster.TLS)
+	}
+}
+
 func TestTheBackendsPasswordIsNotWritten(t *testing.T) {
 	dir := newEmptyDir(t)
 	t.Setenv("PULUMI_BACKEND_URL", "postgres://me:s3cret@db/states?sslpassword=s3cret")

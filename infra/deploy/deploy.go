@@ -47,6 +47,8 @@ type Options struct {
 	// Prune removes objects that are no longer in the definitions files, unless they have messages or
 	// consumers.
 	Prune bool
+	// ReplaceSecrets replaces the generated secrets and the CA with new ones.
+	ReplaceSecrets bool
 	// AcceptLoss accepts that the deployment discards messages; see observe.LossError.
 	AcceptLoss bool
 	// MessagesAtRisk reports whether restarting some node would discard messages. Up then previews the

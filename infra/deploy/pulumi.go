@@ -152,7 +152,7 @@ func (s *Stack) command(ctx context.Context, dir string, args []string) *exec.Cm
 	for name, set := range map[string]bool{
 		topology.LostVariable: s.opts.Lost, topology.UpgradeVariable: s.opts.Upgrade,
 		topology.PruneVariable: s.opts.Prune, topology.RestoringVariable: s.restoring,
-		topology.AcceptLossVariable: s.opts.AcceptLoss,
+		topology.AcceptLossVariable: s.opts.AcceptLoss, topology.ReplaceSecretsVariable: s.opts.ReplaceSecrets,
 	} {
 		if set {
 			command.Env = append(command.Env, name+"=1")

@@ -138,7 +138,10 @@ func (t *RestoreTarget) Prepare(
 	if err != nil {
 		return err
 	}
-	return t.stack.checkEmpty(ctx, t.volumes, t.record.Replace, t.resuming)
+	if err := t.stack.checkEmpty(ctx, t.volumes, t.record.Replace, t.resuming); err != nil {
+		return err
+	}
+	return t.stack.settings.checkTLSDefault(t.savedState)
 }
 
 // Clear records that a restore has started, and removes the stack's containers and volumes. It changes

@@ -85,6 +85,22 @@ func readSettings(root, stack string, overrides []string) (settings, error) {
 	return s, nil
 }
 
+// DefinitionsFiles returns the value of warren:application in the file of a stack, whose project is in dir or
+// one of its parents. It reports false if there is no such setting, or if the project has a Pulumi program of
+// its own, which need not use the setting.
+func DefinitionsFiles(dir, stack string) (files []string, isSet bool) {
+	root, err := project.Find(dir)
+	if err != nil || project.Read(root).HasCustomProgram() {
+		return nil, false
+	}
+	s, err := readSettings(root, stack, nil)
+	if err != nil {
+		return nil, false
+	}
+	config, _ := stackconfig.Decode(s.warrenSettings()) // The Pulumi program reports invalid settings.
+	return config.Application, config.Application != nil
+}
+
 // get returns the Warren setting with the given name, such as "image", or "" if it is not set or is
 // encrypted.
 func (s settings) get(name string) string { return s.values[stackconfig.Namespace+name] }
@@ -97,6 +113,13 @@ func (s settings) warrenSettings() map[string]string {
 		values[name] = s.values[key]
 	}
 	return values
+}
+
+// checkTLSDefault returns an error if the default of warren:tls would turn away the clients of the cluster
+// in a saved state.
+func (s settings) checkTLSDefault(saved state) error {
+	config, _ := stackconfig.Decode(s.warrenSettings()) // The Pulumi program reports invalid settings.
+	return stackconfig.CheckTLSDefault(config, saved.lastDeployment().TLS)
 }
 
 // protected reports whether the stack is protected. A stack is protected unless its file sets

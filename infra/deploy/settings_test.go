@@ -30,3 +30,26 @@ func TestAProjectOfAnotherNameHasItsOwnNamespace(t *testing.T) {
 		assert.Equal(t, len(config) > 0, s.settings.get("haproxyImage") == "given")
 	}
 }
+
+// The saved state has neither a CA nor the output tls, like that of Warren 0.1.0.
+func TestARestoreDoesNotDecideOnPlaintext(t *testing.T) {
+	saved, err := parseState([]byte(`{"deployment": {"resources": [{"type": "pulumi:pulumi:Stack",
+		"outputs": {"nodes": [{"name": "rabbit1", "nodeName": "rabbit@rabbit1"}]}}]}}`))
+	require.NoError(t, err)
+	s := settings{values: map[string]string{}}
+	require.NoError(t, s.checkTLSDefault(saved))
+	s.values["warren:hosts"] = `[{"name": "h1", "engine": "ssh://192.0.2.1", "address": "192.0.2.1"}]`
+	require.ErrorContains(t, s.checkTLSDefault(saved), `warren:tls: "off"`)
+	s.values["warren:tls"] = "off"
+	require.NoError(t, s.checkTLSDefault(saved))
+}
+
+func TestDefinitionsFilesComeFromTheStackFile(t *testing.T) {
+	dir := newEmptyDir(t)
+	createStack(t, dir, "prod", Choices{})
+	files, isSet := DefinitionsFiles(dir, "prod")
+	assert.True(t, isSet)
+	assert.Equal(t, []string{"app.yaml"}, files)
+	_, isSet = DefinitionsFiles(dir, "other")
+	assert.False(t, isSet)
+}

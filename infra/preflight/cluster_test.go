@@ -35,7 +35,8 @@ func TestPortsBetweenHosts(t *testing.T) {
 	for _, h := range l.Hosts {
 		hosts = append(hosts, topology.Host{Name: h.Name, Engine: h.Engine, Address: h.Address.String()})
 	}
-	cluster, err := stackconfig.New("ports", topology.Config{Hosts: hosts, Image: topology.LocalImage})
+	cluster, err := stackconfig.New("ports",
+		topology.Config{Hosts: hosts, Image: topology.LocalImage, TLS: topology.TLSOff})
 	require.NoError(t, err)
 	engines, err := engine.ConnectAll(cluster, func(string) string { return "" })
 	require.NoError(t, err)

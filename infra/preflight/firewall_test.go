@@ -54,7 +54,7 @@ func TestDescribeUnreachablePorts(t *testing.T) {
 // are evidently open, and a firewall must be blocking them between h1 and h2. If h3 does not have the image
 // for the probe container, it cannot test the ports, and no problem is reported.
 func TestIdlePortsOfARunningStack(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts()})
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts(), TLS: topology.TLSOff})
 	require.NoError(t, err)
 	// engineWith returns an engine whose probe reports the given address as unreachable, and on which the
 	// stack publishes the given ports.
@@ -87,7 +87,7 @@ func TestIdlePortsOfARunningStack(t *testing.T) {
 }
 
 func TestPortsForHosts(t *testing.T) {
-	config := topology.Config{Hosts: threeHosts()}
+	config := topology.Config{Hosts: threeHosts(), TLS: topology.TLSOff}
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
 	portsOf := func(host string) string {

@@ -47,10 +47,14 @@ type LastDeployment struct {
 	SelfTest topology.SelfTest
 	// AMQPUser is the user in the amqpUrl output.
 	AMQPUser string
+	// TLS is the TLS mode. It is empty if the outputs do not say whether TLS was optional or required.
+	TLS topology.TLS
 	// CACertificate is the certificate that clients trust. It is empty if TLS is off.
 	CACertificate string
-	// access contains the result of accessValues for the outputs. Only [ReadLastDeployment] sets it.
-	access map[string]string
+	// Passwords contains the passwords of the administrator and of the statistics page, and access contains the
+	// result of accessValues for the outputs. Only [ReadLastDeployment] sets these fields.
+	Passwords topology.Secrets
+	access    map[string]string
 }
 
 // ReadLastDeployment reads the last deployment of the named cluster from the Pulumi state of the current
@@ -90,6 +94,7 @@ func ReadLastDeployment(
 	text, _ := json.Marshal(outputs)   // This cannot fail, because the outputs were decoded from JSON.
 	_ = json.Unmarshal(text, &decoded) // An output with an unexpected type is skipped.
 	last.access = accessValues(decoded)
+	last.Passwords = topology.Secrets{AdminPassword: decoded.Password, StatsPassword: decoded.StatsPassword}
 
 	// The outputs do not show how far an unfinished deployment got, but its resources do.
 	for _, urn := range slices.Sorted(maps.Keys(resources)) {
@@ -295,12 +300,13 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 		}
 		Hosts    []topology.Host
 		SelfTest topology.SelfTest
+		TLS      topology.TLS
 	}
 	text, _ := json.Marshal(outputs) // This cannot fail, because the outputs were decoded from JSON.
 	_ = json.Unmarshal(text, &out)   // An output with an unexpected type is skipped.
 	last := LastDeployment{
 		Version: out.WarrenVersion, Owner: out.Owner, Hosts: out.Hosts, Series: out.RabbitMQSeries,
-		SelfTest: out.SelfTest, Engine: out.Engine,
+		SelfTest: out.SelfTest, Engine: out.Engine, TLS: out.TLS,
 	}
 	if u, err := url.Parse(out.AMQPURL); err == nil {
 		last.AMQPUser = u.User.Username()
@@ -325,6 +331,9 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 		}
 	}
 	last.Deployed = len(last.Nodes) > 0
+	if last.Deployed && last.CACertificate == "" {
+		last.TLS = topology.TLSOff
+	}
 	return last
 }
 

@@ -155,6 +155,8 @@ func (m machine) check(
 	f.add("the free disk space", problems, err)
 	problems, err = m.addressProblems(ctx, cluster)
 	f.add("the host's address", problems, err)
+	problems, err = m.virtualAddressProblems(ctx, cluster)
+	f.add("net.ipv4.ip_nonlocal_bind", problems, err)
 	f.openFiles, problems, err = m.openFileLimit(ctx, cluster, live)
 	f.add("the limit on open files", problems, err)
 	return f, nil
@@ -177,6 +179,20 @@ func (m machine) addressProblems(ctx context.Context, cluster *topology.Cluster)
 	}
 	return []string{fmt.Sprintf("the machine does not have the address %s: correct the host's address in "+
 		"warren:hosts", address)}, nil
+}
+
+// virtualAddressProblems checks that a load balancer can publish its ports on the virtual address while
+// another host has that address.
+func (m machine) virtualAddressProblems(ctx context.Context, cluster *topology.Cluster) ([]string, error) {
+	if cluster.VirtualAddress == "" || !slices.Contains(cluster.LoadBalancerHosts, m.Host) {
+		return nil, nil
+	}
+	allows, err := m.AllowsNonlocalBind(ctx, cluster.Image)
+	if err != nil || allows {
+		return nil, err
+	}
+	return []string{"the load balancer cannot publish its ports on warren:virtualAddress. Run this on the " +
+		"host as root: echo net.ipv4.ip_nonlocal_bind=1 >/etc/sysctl.d/60-warren.conf && sysctl --system"}, nil
 }
 
 // publishesOn reports whether one of the containers publishes a port at an address.

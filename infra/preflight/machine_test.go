@@ -27,7 +27,7 @@ func threeHosts() []topology.Host {
 // checkHosts runs the preflight checks for a stack on three hosts.
 func checkHosts(t *testing.T, fakes ...*enginetest.Fake) error {
 	t.Helper()
-	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts()})
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts(), TLS: topology.TLSOff})
 	require.NoError(t, err)
 	var group engine.Group
 	for i, h := range cluster.Hosts {
@@ -75,16 +75,16 @@ func TestPreflightChecksEveryHost(t *testing.T) {
 		"host h3: port 25672 (rabbit3, for its peers) belongs to the container other: stop it, or give the host")
 }
 
-// With a virtual address, load balancers publish their ports on all addresses of their hosts, but nodes do
-// not.
+// With a virtual address, load balancers also publish their ports on that address, but nodes do not.
 func TestPortsWithAVirtualAddress(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack,
-		topology.Config{Hosts: threeHosts(), VirtualAddress: "192.0.2.99"})
+		topology.Config{Hosts: threeHosts(), VirtualAddress: "192.0.2.99", TLS: topology.TLSOff})
 	require.NoError(t, err)
 	docker := &enginetest.Fake{Containers: []container.Summary{{
 		Names: []string{"/other"}, Ports: []container.PortSummary{
 			{IP: netip.MustParseAddr("127.0.0.1"), PublicPort: uint16(cluster.Ports.LoadBalancerAMQP)},
-			{IP: netip.MustParseAddr("127.0.0.1"), PublicPort: topology.AMQPPort},
+			{IP: netip.MustParseAddr("192.0.2.99"), PublicPort: uint16(cluster.Ports.LoadBalancerAMQP)},
+			{IP: netip.MustParseAddr("192.0.2.99"), PublicPort: topology.AMQPPort},
 		},
 	}}}
 	problems, err := portProblems(t.Context(), docker.Client(), cluster, cluster.LoadBalancerHosts[0])
@@ -92,6 +92,21 @@ func TestPortsWithAVirtualAddress(t *testing.T) {
 	require.Len(t, problems, 1)
 	assert.Contains(t, problems[0],
 		"(load balancer, AMQP) belongs to the container other: stop it, or choose other warren:ports")
+}
+
+func TestAVirtualAddressNeedsNonlocalBind(t *testing.T) {
+	cluster, err := stackconfig.New(enginetest.Stack,
+		topology.Config{Hosts: threeHosts(), VirtualAddress: "192.0.2.99", TLS: topology.TLSOff})
+	require.NoError(t, err)
+	for _, test := range []struct {
+		host, setting string
+		problems      int
+	}{{"h1", "0", 1}, {"h1", "1", 0}, {"h3", "0", 0}} { // h3 has no load balancer.
+		docker := &enginetest.Fake{Logs: map[string]string{"created": test.setting + "\n"}}
+		problems, err := machine{Client: docker.ClientFor(test.host)}.virtualAddressProblems(t.Context(), cluster)
+		require.NoError(t, err)
+		assert.Len(t, problems, test.problems, test)
+	}
 }
 
 func TestClockProblems(t *testing.T) {

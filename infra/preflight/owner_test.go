@@ -80,7 +80,7 @@ func TestParseLastDeployment(t *testing.T) {
 		"nodes": []any{map[string]any{"name": "rabbit1", "nodeName": "rabbit@rabbit1"}},
 	})
 	assert.Equal(t, LastDeployment{
-		Deployed: true, Version: "0.1.0", Owner: "0123", Nodes: []string{"rabbit1"},
+		Deployed: true, Version: "0.1.0", Owner: "0123", Nodes: []string{"rabbit1"}, TLS: topology.TLSOff,
 	}, last)
 }
 

@@ -116,15 +116,26 @@ func ConnectHosts(hosts ...topology.Host) (Group, error) {
 
 // ConnectAll returns clients for the engines that Pulumi's Docker provider uses for a cluster. The setting
 // function returns a setting of the provider, or an empty string if it is not set. For example,
-// setting("host") returns docker:host.
+// setting("host") returns docker:host. It refuses an engine on another machine that it would reach in
+// plaintext, unless the cluster's settings allow that.
 func ConnectAll(cluster *topology.Cluster, setting func(name string) string) (Group, error) {
 	if err := CheckContext(setting("context"), setting("host"), cluster.HasHosts()); err != nil {
 		return nil, err
 	}
+	hosts := cluster.Hosts
 	if !cluster.HasHosts() {
-		return ConnectHosts(topology.Host{Engine: setting("host")})
+		hosts = []topology.Host{{Engine: setting("host")}}
 	}
-	return ConnectHosts(cluster.Hosts...)
+	group, err := ConnectHosts(hosts...)
+	if err != nil || cluster.PlaintextEngines {
+		return group, err
+	}
+	for i, host := range hosts {
+		if err := checkEncrypted(host, group[i].DaemonHost()); err != nil {
+			return nil, errors.Join(err, group.Close())
+		}
+	}
+	return group, nil
 }
 
 // On returns the client for a host. If the host is not in the group, for example because it is unreachable,

@@ -49,6 +49,7 @@ func TestConnectAll(t *testing.T) {
 		{Name: "h3", Engine: "tcp://192.0.2.3:2375", Address: "192.0.2.3"},
 	}})
 	require.NoError(t, err)
+	cluster.PlaintextEngines = true
 	docker, err := engine.ConnectAll(cluster, settings{}.get)
 	require.NoError(t, err)
 	assert.Len(t, docker, 3)
@@ -68,6 +69,27 @@ func TestConnectAll(t *testing.T) {
 	assert.Equal(t, "tcp://127.0.0.1:1", docker.On("").DaemonHost())
 }
 
+func TestAPlaintextEngineOnAnotherMachineIsRefused(t *testing.T) {
+	t.Setenv("DOCKER_CERT_PATH", "")
+	for address, isRefused := range map[string]bool{
+		"tcp://192.0.2.1:2375": true, "tcp://engine.invalid:2375": true,
+		"tcp://127.0.0.1:2375": false, "tcp://localhost:2375": false, "unix:///run/engine.sock": false,
+	} {
+		t.Setenv("DOCKER_HOST", address)
+		// The engine is that of a host, or else the one in the environment. No request is sent to it.
+		for _, hosts := range [][]topology.Host{{{Name: "h1", Engine: address}}, nil} {
+			cluster := &topology.Cluster{Config: topology.Config{Hosts: hosts}}
+			_, err := engine.ConnectAll(cluster, settings{}.get)
+			if isRefused {
+				require.ErrorContains(t, err, "warren:plaintextEngines: true")
+				cluster.PlaintextEngines = true
+				_, err = engine.ConnectAll(cluster, settings{}.get)
+			}
+			require.NoError(t, err, address)
+		}
+	}
+}
+
 // settings contains the settings of the Docker provider.
 type settings map[string]string
 
@@ -83,6 +105,7 @@ func TestAContextIsRefused(t *testing.T) {
 		{Name: "h3", Engine: "tcp://192.0.2.3:2375", Address: "192.0.2.3"},
 	}})
 	require.NoError(t, err)
+	multiHost.PlaintextEngines = true
 	configured := settings{"host": "tcp://127.0.0.1:1", "context": "prod"}.get
 	_, err = engine.ConnectAll(singleEngine, configured)
 	assert.ErrorContains(t, err, "run `pulumi config rm docker:context`. Then set docker:host")

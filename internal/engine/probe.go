@@ -95,6 +95,22 @@ func (c *Client) HasAddress(ctx context.Context, image, address string) (bool, e
 	return err == nil, err
 }
 
+// AllowsNonlocalBind reports whether the engine's machine lets it publish ports on an IPv4 address that the
+// machine does not have at the moment.
+func (c *Client) AllowsNonlocalBind(ctx context.Context, image string) (bool, error) {
+	result, err := c.Run(ctx,
+		&container.Config{Image: image, Entrypoint: []string{"cat", "/proc/sys/net/ipv4/ip_nonlocal_bind"}},
+		&container.HostConfig{NetworkMode: network.NetworkHost, CapDrop: []string{"ALL"}})
+	if err != nil {
+		return false, err
+	}
+	allows, err := strconv.ParseBool(result.Output())
+	if err != nil {
+		return false, fmt.Errorf("reading net.ipv4.ip_nonlocal_bind: %w", err)
+	}
+	return allows, nil
+}
+
 // CheckHostNetwork returns an error unless a container with `--network host` joins the network that has the
 // given IP address. Call it before such a container changes that network. [Client.HasAddress] does not prove
 // this, because ports are published in dockerd's network namespace, but the container may join containerd's.

@@ -157,6 +157,8 @@ func installationSettings(root string, hosts []topology.Host) ([]byte, error) {
 	config["warren:application"] = "app.yaml"
 	if len(hosts) > 0 {
 		config["warren:hosts"] = hosts
+		// The result is compared with that of one machine, which has no TLS.
+		config["warren:tls"] = string(topology.TLSOff)
 		delete(config, "warren:ports") // Each host has its own address, and uses the standard ports.
 	}
 	return json.Marshal(file) // JSON is valid YAML.

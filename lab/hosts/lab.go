@@ -220,6 +220,7 @@ func (l *Lab) Config() string {
   warren:image: %s
   warren:haproxyImage: %s
   warren:application: %s
+  warren:tls: "off" # The simulated network does not leave this machine.
   warren:hosts:
 `, topology.LocalImage, topology.LocalHAProxyImage, topology.SampleApplicationFile)
 	for i, h := range l.Hosts {

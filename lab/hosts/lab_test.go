@@ -128,6 +128,7 @@ func TestConfig(t *testing.T) {
   warren:image: warren/rabbitmq:4.3
   warren:haproxyImage: warren/haproxy:3.2
   warren:application: examples/application/app.yaml
+  warren:tls: "off" # The simulated network does not leave this machine.
   warren:hosts:
     - {name: h1, zone: a, address: 10.77.0.11, engine: "unix:///run/warren-hosts/lab/h1/docker.sock"}
     - {name: h2, zone: b, address: 10.77.0.12, engine: "unix:///run/warren-hosts/lab/h2/docker.sock"}

@@ -98,6 +98,8 @@ func (l *Lab) connectToBridge(ctx context.Context, h Host) error {
 		{"nsenter", inNamespace, "ip", "address", "add", h.Address.String() + "/24", "dev", "eth0"},
 		{"nsenter", inNamespace, "ip", "link", "set", "eth0", "up"},
 		{"nsenter", inNamespace, "ip", "route", "add", "default", "via", gateway},
+		// A stack with a virtual address needs this setting on its hosts.
+		{"nsenter", inNamespace, "sh", "-c", "echo 1 >/proc/sys/net/ipv4/ip_nonlocal_bind"},
 	}
 	for _, command := range commands {
 		if err := run(ctx, command[0], command[1:]...); err != nil {

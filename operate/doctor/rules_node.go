@@ -197,8 +197,8 @@ var nodeRules = []rule[NodeStatus]{
 			}
 			admin := e.Status.Username
 			pipePassword := shellCommand("warren", "output", "password", "--stack", e.Stack) + " | "
-			explanation := "The node rejects the administrator's username or password, so clients that use the " +
-				"stack's AMQP URLs are rejected too. Either the user was changed with rabbitmqctl, or a deployment " +
+			explanation := "The node rejects the administrator's username or password, so Warren's commands " +
+				"cannot use it. Either the user was changed with rabbitmqctl, or a deployment " +
 				"with a new password was refused or interrupted before it reached the node."
 			return explanation, []string{
 				"# Check whether the user exists:",

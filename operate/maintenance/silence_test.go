@@ -14,7 +14,7 @@ func TestOnlyAlertsOfRedundantContainersAreSilenced(t *testing.T) {
 	// patterns returns the matchers, as "label=pattern", that silence alerts while rabbit1 is stopped.
 	patterns := func(hosts []topology.Host, hasClassicQueues bool) (all []string) {
 		cluster, err := stackconfig.New("prod", topology.Config{
-			Hosts: hosts, Monitoring: topology.MonitoringConfig{Enabled: true},
+			Hosts: hosts, TLS: topology.TLSOff, Monitoring: topology.MonitoringConfig{Enabled: true},
 		})
 		require.NoError(t, err)
 		outputs := cluster.Outputs(topology.Secrets{})

@@ -401,8 +401,13 @@ func testChangeAdministrator(t *testing.T, s *sharedStack) {
 	requireAdministrator(t, old, map[string]int{
 		"configured": http.StatusOK, old.Password: http.StatusUnauthorized,
 	})
-	// Configure rewrites the stack's file and so discards warren:adminPassword. The original password applies
-	// again.
+	// Configure rewrites the stack's file and so discards warren:adminPassword. The original password only
+	// applies again once it has been set by hand.
+	s.Configure(nil)
+	_, upErr := s.Up(t.Context())
+	require.ErrorContains(t, upErr, "warren:adminPassword would get a password back")
+	s.Run("rabbit1", "rabbitmqctl", "change_password", old.Username, old.Password)
+	s.MustUp()
 	s.Configure(map[string]any{"warren:username": "other"})
 	renamed := s.MustUp()
 	stopProbing()

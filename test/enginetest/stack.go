@@ -42,6 +42,7 @@ func Nodes(health ...string) []container.Summary {
 // is not protected, unless the configuration says so.
 func Open(t *testing.T, config topology.Config) *cluster.Cluster {
 	t.Helper()
+	config.TLS = cmp.Or(config.TLS, topology.TLSOff) // The outputs have no CA.
 	config.Protect = cmp.Or(config.Protect, new(false))
 	stack, err := stackconfig.New(Stack, config)
 	require.NoError(t, err)

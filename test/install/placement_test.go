@@ -92,7 +92,7 @@ func TestAStackGrowsFromOneMachineToThreeHosts(t *testing.T) {
 		s.runFromHostsPage("warren down")
 		s.edit(s.stackFile(), oneMachine, threeHosts)
 		s.edit(s.stackFile(), s.setting("warren:bindAddress"), "")
-		s.edit(s.stackFile(), s.setting("warren:tls"), "warren:tls: required")
+		s.edit(s.stackFile(), "# warren:tls: required", "warren:tls: required")
 		s.edit(s.stackFile(), s.setting("warren:protect"), "warren:protect: true")
 		s.runFromHostsPage("warren restore move.warren --key backup.key")
 		s.runFromHostsPage("warren output users")
@@ -117,7 +117,7 @@ func TestEditsOfTheHostsKeepTheData(t *testing.T) {
 	placeOn := lab.placeOn
 	threeHosts := placeOn("h1 h2 h3", 1, 2, 3)
 	s := &backupFixture{user: newUser(t), parent: t}
-	s.run("warren", "init", s.stack, "--image", topology.LocalImage, "--haproxy-image",
+	s.run("warren", "init", s.stack, "--tls", "off", "--image", topology.LocalImage, "--haproxy-image",
 		topology.LocalHAProxyImage)
 	s.edit(s.stackFile(), s.setting("warren:bindAddress"), threeHosts)
 	s.run("warren", "up")

@@ -129,7 +129,7 @@ func TestADamagedOrLostStateIsRepaired(t *testing.T) {
 		s.mustFail("classic-on-new-node", "warren", "up", "--yes")
 		s.mustFail("is protected", "warren", "down")
 		set("nodes", "5")
-		s.mustFail("change users", restoreState...)
+		s.mustFail("user app would get a password back", restoreState...)
 		setPassword()
 		s.run(restoreState...)
 	})

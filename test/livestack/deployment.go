@@ -193,6 +193,10 @@ func withLocalSettings(config map[string]any) map[string]any {
 		"warren:haproxyImage": topology.LocalHAProxyImage,
 		"warren:application":  topology.SampleApplicationFile,
 	}
+	// Tests use TLS only if they ask for it, also on simulated hosts.
+	if config["warren:hosts"] != nil || config["warren:bindAddress"] != nil {
+		settings["warren:tls"] = topology.TLSOff
+	}
 	maps.Copy(settings, config)
 
 	enabled, _ := config["warren:monitoring"].(bool)

@@ -37,8 +37,9 @@ const (
 	passwordsSetting = "warren:userPasswords"
 )
 
-// TestAPasswordChangesWhileMessagesFlow changes the password of the application's user, which must not
-// close any connection or lose any message. It checks that no secret is exposed, and then removes the user.
+// TestAPasswordChangesWhileMessagesFlow changes the administrator's password, which must not close a
+// connection of the application or lose any message. It checks that no secret is exposed, and then prunes the
+// application's user.
 //
 //cluster:long
 func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
@@ -56,7 +57,7 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	t.Log("longest gap between confirms while no deployment runs:", traffic.longestGap())
 	s.MustUp()
 	t.Log("longest gap during a deployment without changes:", traffic.longestGap())
-	s.SetSecret(passwordsSetting+".app", secrets["the second password"])
+	s.SetSecret("warren:adminPassword", secrets["the second password"])
 	outputsAfter := s.MustUp()
 	withNewPassword := livetest.Connect(t, outputsAfter)
 	require.NoError(t, wait.Sleep(t.Context(), trafficMargin))
@@ -64,8 +65,8 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	traffic.stop(t)
 
 	t.Log("new connections need the new password")
-	assert.NoError(t, logIn(t, outputsAfter.AMQPURL, outputsAfter))
-	assert.ErrorIs(t, logIn(t, outputsBefore.AMQPURL, outputsAfter), amqp.ErrCredentials)
+	assert.NoError(t, logIn(t, outputsAfter.AsAdministrator().AMQPURL, outputsAfter))
+	assert.ErrorIs(t, logIn(t, outputsBefore.AsAdministrator().AMQPURL, outputsAfter), amqp.ErrCredentials)
 
 	t.Log("no secret is exposed")
 	secrets["the administrator's password"] = outputsBefore.Password

@@ -1,3 +1,3 @@
-// Package users tests RabbitMQ users on a real cluster. It checks that an application's password can change
-// while messages flow, that a user can be removed, and that no secret is exposed.
+// Package users tests RabbitMQ users on a real cluster. It checks that access that is taken away ends and
+// does not come back, that all secrets can be replaced, and that no secret is exposed.
 package users

@@ -30,7 +30,7 @@ func TestExternalPrometheusAcceptsTheScrapeFile(t *testing.T) {
 }
 
 func TestExternalPrometheusScrapesHostAddresses(t *testing.T) {
-	cluster, err := stackconfig.New("test", topology.Config{Hosts: threeHosts})
+	cluster, err := stackconfig.New("test", topology.Config{Hosts: threeHosts, TLS: topology.TLSOff})
 	require.NoError(t, err)
 	text := ScrapeFile(FromExternal(cluster.Outputs(topology.Secrets{})), "ca.pem")
 	// Port 15692 serves the metrics of each of the three nodes, and port 8405 those of HAProxy.

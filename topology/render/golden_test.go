@@ -77,8 +77,9 @@ var variants = []struct {
 	{"tls-required-hosts", topology.Config{
 		TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99",
 	}},
-	{"three-hosts", topology.Config{Hosts: sampleHosts("a", "b", "c")}},
-	{"virtual-address", topology.Config{Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99"}},
+	{"three-hosts", topology.Config{Hosts: sampleHosts("a", "b", "c"), TLS: topology.TLSOff}},
+	{"virtual-address", topology.Config{Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99",
+		TLS: topology.TLSOff}},
 }
 
 // clientAuthority is a CA certificate. Its content does not appear in any rendered file.

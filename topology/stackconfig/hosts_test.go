@@ -23,7 +23,7 @@ func hostsWith(change func(h *topology.Host)) string {
 
 func TestNodesAndLoadBalancersHaveHosts(t *testing.T) {
 	// The hosts h1 and h2 are both in zone a, so the nodes skip h2 to be in three different zones.
-	c, err := New("dev", topology.Config{Hosts: sampleHosts("a", "a", "b", "c")})
+	c, err := New("dev", topology.Config{Hosts: sampleHosts("a", "a", "b", "c"), TLS: topology.TLSOff})
 	require.NoError(t, err)
 	require.Len(t, Warnings(c), 1)
 	assert.Contains(t, Warnings(c)[0], "on several hosts without TLS")
@@ -61,7 +61,7 @@ func TestWithoutHostsThereIsOneEngine(t *testing.T) {
 }
 
 func TestOutputsOfHosts(t *testing.T) {
-	c, err := New("dev", topology.Config{Hosts: sampleHosts("a", "b", "c")})
+	c, err := New("dev", topology.Config{Hosts: sampleHosts("a", "b", "c"), TLS: topology.TLSOff})
 	require.NoError(t, err)
 	out := c.Outputs(topology.Secrets{AdminPassword: "p"})
 	assert.Equal(t, []string{"amqp://admin:p@192.0.2.1:5672/%2F", "amqp://admin:p@192.0.2.2:5672/%2F",
@@ -154,9 +154,11 @@ func TestInvalidHostsAreReported(t *testing.T) {
 		"non-standard port on one node": {rawSettings{"hosts": threeHosts,
 			"nodes": `[{"name":"a","managementPort":1},{"name":"b"},{"name":"c"}]`},
 			"nodes[0].managementPort", "must use port 15672"},
-		"load balancer port used by the nodes": {rawSettings{"hosts": threeHosts, "ports": `{"stats":15692}`}, "ports",
+		"load balancer port used by the nodes": {rawSettings{"hosts": threeHosts, "tls": "off",
+			"ports": `{"stats":15692}`}, "ports",
 			"which the nodes use"},
-		"duplicate load balancer port": {rawSettings{"hosts": threeHosts, "ports": `{"stats":5670}`}, "ports",
+		"duplicate load balancer port": {rawSettings{"hosts": threeHosts, "tls": "off",
+			"ports": `{"stats":5670}`}, "ports",
 			"assigns port 5670 to AMQP of the load balancer and to statistics of the load balancer"},
 		"TLS port collides with an inter-host port": {rawSettings{"hosts": threeHosts, "tls": "required",
 			// The offset moves the AMQP port 5672 to 15691, which serves the nodes' metrics over TLS.
@@ -217,12 +219,13 @@ func TestWarningsAboutHosts(t *testing.T) {
 	require.Len(t, Warnings(c), 1)
 	assert.Contains(t, Warnings(c)[0], "losing zone a would stop the cluster")
 
-	hosts := sampleHosts("", "", "")
-	hosts[0].Engine = "tcp://192.0.2.1:2375"
-	c, err = New("dev", topology.Config{Hosts: hosts, TLS: topology.TLSRequired})
-	require.NoError(t, err)
-	require.Len(t, Warnings(c), 1)
-	assert.Contains(t, Warnings(c)[0], "does not use TLS")
+	for _, config := range []topology.Config{{Hosts: sampleHosts("", "", "")}, {BindAddress: "0.0.0.0"}} {
+		config.TLS = topology.TLSOff
+		c, err = New("dev", config)
+		require.NoError(t, err)
+		require.Len(t, Warnings(c), 1)
+		assert.Contains(t, Warnings(c)[0], "without TLS")
+	}
 }
 
 func TestVirtualAddress(t *testing.T) {
@@ -252,8 +255,8 @@ func TestVirtualAddress(t *testing.T) {
 		}
 		require.NoError(t, err, name)
 		out := cluster.Outputs(sampleSecrets)
-		assert.Contains(t, out.AMQPURL, "@192.0.2.99:5670/", name)
-		assert.Equal(t, "http://192.0.2.99:15670", out.ManagementURL, name)
+		assert.Contains(t, out.AMQPURL, "@192.0.2.99:5671/", name)
+		assert.Equal(t, "https://192.0.2.99:15671", out.ManagementURL, name)
 		assert.Contains(t, out.BalancedAMQPURLs[0], "@"+hosts[0].Address, name)
 		assert.NotEmpty(t, out.LoadBalancers[1].Keepalived, name)
 		assert.Contains(t, cluster.CertificateNames("haproxy"), "192.0.2.99", name)

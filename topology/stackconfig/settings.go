@@ -84,6 +84,8 @@ func settings(c *topology.Config) []section {
 	}}, {"[several hosts](hosts.md)", []setting{
 		define("hosts", &c.Hosts, nil, "The machines that run the stack, each with the keys `name`, `engine`, "+
 			"`address`, `zone`, `certPath`, `sshOptions` and `dataDirectory`.", checkHosts, checkPlacement),
+		define("plaintextEngines", &c.PlaintextEngines, false,
+			"Whether a deployment may use a `tcp://` Docker engine on another machine without TLS."),
 		define("loadBalancers", &c.LoadBalancers, 0,
 			"The number of hosts that run a load balancer.", checkLoadBalancers,
 		).withDefaultText("`2`"),
@@ -92,9 +94,10 @@ func settings(c *topology.Config) []section {
 				"when its current host fails.",
 			checkVirtualAddress),
 	}}, {"[TLS](tls.md)", []setting{
-		define("tls", &c.TLS, topology.TLSOff,
-			"Set to `optional` to let clients use TLS, or to `required` to accept only TLS connections.",
-			oneOf(topology.TLSOff, topology.TLSOptional, topology.TLSRequired)),
+		define("tls", &c.TLS, "",
+			"Whether clients must use TLS (`required`), may use it (`optional`) or cannot use it (`off`).",
+			oneOf(topology.TLSOff, topology.TLSOptional, topology.TLSRequired),
+		).withDefaultText("`required` if other machines can reach the stack, otherwise `off`"),
 		define("tlsNames", &c.TLSNames, nil,
 			"The host names and IP addresses that clients use to reach the stack. They are included in its "+
 				"certificates.", checkTLSNames),

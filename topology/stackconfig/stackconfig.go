@@ -82,6 +82,7 @@ const (
 func derive(c *topology.Cluster) {
 	c.RabbitMQConf = strings.TrimSpace(c.RabbitMQConf)
 	c.TLSClientAuthority = strings.TrimSpace(c.TLSClientAuthority)
+	c.TLS = cmp.Or(c.TLS, defaultTLS(c.Config))
 	c.TLSInterNode = c.TLSInterNode || c.HasHosts() && c.HasTLS()
 	c.Protected = *c.Protect
 	c.AutoRepair = *c.Config.AutoRepair
@@ -197,11 +198,9 @@ func Warnings(c *topology.Cluster) []string {
 			"text, and anyone who can modify that traffic can run commands on the nodes. Set warren:tls, and " +
 			"restrict access to the ports as described in docs/hosts.md")
 	}
-	for _, h := range c.Hosts {
-		if strings.HasPrefix(h.Engine, "tcp:") && h.CertPath == "" {
-			warn("the Docker engine of host %s does not use TLS, so anyone who can reach %s has root access to "+
-				"that host. Set certPath, or use ssh://", h.Name, h.Engine)
-		}
+	if !c.HasHosts() && !c.HasTLS() && defaultTLS(c.Config) == topology.TLSRequired {
+		warn("other machines can connect to %s without TLS, because warren:tls is off. Their messages and "+
+			"passwords cross the network in plain text", c.BindAddress)
 	}
 	return warnings
 }

@@ -1,6 +1,7 @@
 package stackconfig
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"regexp"
@@ -10,6 +11,34 @@ import (
 	"warren/topology"
 	"warren/topology/certificate"
 )
+
+// defaultTLS returns the TLS mode for settings that do not state one. Nothing leaves a machine in plaintext
+// unless the operator has decided so.
+func defaultTLS(c topology.Config) topology.TLS {
+	address, err := netip.ParseAddr(cmp.Or(c.BindAddress, defaultBindAddress))
+	if len(c.Hosts) > 0 || err == nil && !address.IsLoopback() { // checkBindAddress reports an invalid address.
+		return topology.TLSRequired
+	}
+	return topology.TLSOff
+}
+
+// CheckTLSDefault returns an error if the default of warren:tls would turn away the clients of an existing
+// cluster. previous is the cluster's TLS mode, and is empty if it is unknown.
+func CheckTLSDefault(config topology.Config, previous topology.TLS) error {
+	if config.TLS != "" || defaultTLS(config) == topology.TLSOff || previous == topology.TLSRequired {
+		return nil
+	}
+	remedy := "set it to the value that it had before, which is optional or required"
+	if previous != "" {
+		remedy = fmt.Sprintf("to keep accepting them, add the line `warren:tls: %q` under config in the stack "+
+			"file. To encrypt their traffic, see \"Enable TLS on a running stack\" in docs/tls.md", previous)
+	}
+	return topology.Problems{{
+		Key: "tls", Remedy: remedy,
+		Description: "is not set, and other machines can reach the stack, so it would require TLS and turn away " +
+			"the clients that connect in plaintext",
+	}}
+}
 
 // hostNamePattern matches a DNS host name whose first label may be a wildcard.
 var hostNamePattern = regexp.MustCompile(`^(\*\.)?[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?` +

@@ -57,7 +57,7 @@ func TestNodesOnSeveralHostsUseTLS(t *testing.T) {
 		// want is whether the connections between the nodes use TLS.
 		want bool
 	}{
-		"off":                  {topology.Config{Hosts: sampleHosts("a", "b", "c")}, false},
+		"off":                  {topology.Config{TLS: topology.TLSOff, Hosts: sampleHosts("a", "b", "c")}, false},
 		"one host":             {topology.Config{TLS: topology.TLSOptional}, false},
 		"requested explicitly": {topology.Config{TLS: topology.TLSOptional, TLSInterNode: true}, true},
 		"hosts": {topology.Config{TLS: topology.TLSOptional, Hosts: sampleHosts("a", "b", "c")},
@@ -68,5 +68,32 @@ func TestNodesOnSeveralHostsUseTLS(t *testing.T) {
 		cluster, err := New("test", test.config)
 		require.NoError(t, err, name)
 		assert.Equal(t, test.want, cluster.TLSInterNode, name)
+	}
+}
+
+func TestAReachableStackRequiresTLSByDefault(t *testing.T) {
+	for _, test := range []struct {
+		config      topology.Config
+		isReachable bool
+	}{
+		{topology.Config{}, false},
+		{topology.Config{BindAddress: "::1"}, false},
+		{topology.Config{BindAddress: "0.0.0.0"}, true},
+		{topology.Config{BindAddress: "::"}, true},
+		{topology.Config{BindAddress: "192.0.2.1"}, true},
+		{topology.Config{Hosts: sampleHosts("a", "b", "c")}, true},
+	} {
+		c, err := New("dev", test.config)
+		require.NoError(t, err)
+		assert.Equal(t, test.isReachable, !c.HasPlainText(), test.config)
+		assert.Equal(t, test.isReachable, c.HasTLS(), test.config)
+
+		// The default must not change an existing stack, whose mode may be unknown.
+		for _, previous := range []topology.TLS{topology.TLSOff, topology.TLSOptional, ""} {
+			assert.Equal(t, test.isReachable, CheckTLSDefault(test.config, previous) != nil, test.config)
+		}
+		assert.NoError(t, CheckTLSDefault(test.config, topology.TLSRequired))
+		test.config.TLS = topology.TLSOff
+		assert.NoError(t, CheckTLSDefault(test.config, topology.TLSOff))
 	}
 }

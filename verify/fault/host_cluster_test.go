@@ -39,7 +39,8 @@ func bareHosts(t *testing.T, labName string) (*hosts.Lab, *cluster.Cluster) {
 			Name: h.Name, Engine: h.Engine, Address: h.Address.String(), Zone: string(rune('a' + i/2)),
 		})
 	}
-	stack, err := stackconfig.New("bare", topology.Config{Hosts: hosts, Protect: new(false)})
+	stack, err := stackconfig.New("bare",
+		topology.Config{Hosts: hosts, TLS: topology.TLSOff, Protect: new(false)})
 	require.NoError(t, err)
 	c, err := cluster.Open(stack.Outputs(topology.Secrets{}))
 	require.NoError(t, err)

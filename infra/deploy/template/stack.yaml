@@ -20,5 +20,7 @@ config:
   # The address that the load balancer listens on. It uses ports 5672 and 15672, or 5671 and 15671 with TLS.
   warren:bindAddress: 127.0.0.1 # Use 0.0.0.0 to accept connections from other machines.
 {{end}}
-  warren:tls: {{quote .TLS}} # off, optional or required. Clients trust `warren output caCertificate`.
+  # TLS can be off, optional or required. By default, it is required if other machines can reach the stack.
+  # Clients trust `warren output caCertificate`.
+  {{if .StatesTLS}}warren:tls: {{quote .TLS}}{{else}}# warren:tls: required{{end}}
   warren:monitoring: {{.Monitoring}} # Runs Prometheus and Alertmanager.

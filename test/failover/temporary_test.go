@@ -112,8 +112,8 @@ func testLossOfANode(t *testing.T, c *cluster.Cluster, faultName string) {
 		unaffected = append(unaffected, subscribe(t, c, survivor, s))
 	}
 	for _, name := range lasting {
-		assert.Equal(t, "true", evaluate(t, c, survivor, fmt.Sprintf("rabbit_amqqueue:exists(%s).", resource(name))),
-			"%s is not temporary", name)
+		exists := evaluate(t, c, survivor, fmt.Sprintf("rabbit_amqqueue:exists(%s).", resource(name)))
+		assert.Equal(t, "true", exists, "%s is not temporary", name)
 	}
 
 	require.NoError(t, injection.Heal(t.Context()))

@@ -169,7 +169,7 @@ func (c *Consumer) consume(run *consumerRun) error {
 	for {
 		ch, err := c.opener.connect(run.ctx, c.setPrefetch)
 		if err != nil && run.ctx.Err() != nil {
-			return nil
+			return nil //nolint:nilerr // The attempt ended because Run is shutting down.
 		}
 		if err != nil {
 			return fmt.Errorf("consume %s: %w", c.queue, err)

@@ -1,7 +1,6 @@
 package clients
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -107,7 +106,11 @@ func TestConsumerMovesOnlyToABetterNode(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := startFakeCluster(t)
 				var cause error
-				cluster.consume(t, WithStateChange(func(c StateChange) { cause = cmp.Or(cause, c.Err) }))
+				cluster.consume(t, WithStateChange(func(c StateChange) {
+					if cause == nil {
+						cause = c.Err
+					}
+				}))
 				// The deliveries stop, and the nodes need 2.25 s to notice why.
 				cluster.nodes[0].queue.add("m")
 				time.Sleep(2250 * time.Millisecond)

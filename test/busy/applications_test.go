@@ -41,6 +41,7 @@ func (s size) applications(t *testing.T, outputs topology.Outputs) []application
 	}
 	uri, err := amqp.ParseURI(url)
 	require.NoError(t, err)
+	uri.Username, uri.Password = tenantUser, tenantPassword
 	for tenant := range s.tenants {
 		uri.Vhost = tenantVHost(tenant)
 		all = append(all, application{

@@ -18,6 +18,9 @@ import (
 
 const queuesPerTenant = 7
 
+// The tenants have a user that is not from the files. More permissions for a user from the files are drift.
+const tenantUser, tenantPassword = "tenant", "password-of-the-tenants"
+
 func tenantVHost(tenant int) string { return fmt.Sprint("tenant-", tenant) }
 
 func tenantQueue(queue int) string { return fmt.Sprint("jobs-", queue) }
@@ -63,8 +66,9 @@ func importDefinitions(t *testing.T, c *cluster.Cluster, s size) {
 	const timeout = 20 * time.Minute
 
 	d := definitions{}
+	d.add("users", object{"name": tenantUser, "password": tenantPassword, "tags": ""})
 	for tenant := range s.tenants {
-		d.addTenant(tenant, c.Outputs().Username, "app")
+		d.addTenant(tenant, c.Outputs().Username, tenantUser)
 	}
 	for _, stock := range s.stocks() {
 		if stock.queue != deadLetterQueue { // The operator has declared that queue.

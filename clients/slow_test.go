@@ -191,11 +191,11 @@ func TestRequesterOnASlowBroker(t *testing.T) {
 	})
 }
 
-// If every response takes 5 s, no client can get its first confirm within the default publish timeout.
+// If every response takes 6 s, no client can get its first confirm within the default publish timeout.
 func TestOnlyTheDefaultPublishTimeoutIsExtended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := startSlowBroker(t, nil)
-		b.setDelay(5 * time.Second)
+		b.setDelay(6 * time.Second)
 		p := newTestProducer(t, []string{b.uri()}, withNetwork(b.network))
 		require.NoError(t, p.Publish(t.Context(), Message{}))
 		require.Len(t, b.received(), 1)

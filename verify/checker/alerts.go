@@ -184,9 +184,6 @@ func CheckAlerts(
 		expectation := expected[f.Fault].ScaledTo(h.Speed)
 		// Besides the alerts that the fault may cause, allow those that the workload or the machine can cause.
 		allowed := slices.Concat(expectation.May, workload.ExplainedAlerts, environmentAlerts)
-		if len(h.Applications) > 0 { // An auto-delete queue stays down while no majority has lost its node.
-			allowed = append(allowed, "RabbitMQQueueDown")
-		}
 		alreadyReported := map[string]bool{}
 
 		for _, must := range expectation.Must {

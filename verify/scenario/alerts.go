@@ -13,6 +13,7 @@ import (
 	"warren/operate/prometheus"
 	"warren/topology/monitoring"
 	"warren/verify/checker"
+	"warren/verify/fault"
 	"warren/verify/history"
 	"warren/verify/report"
 )
@@ -117,14 +118,24 @@ func (r Runner) checkAlerts(ctx context.Context, s Scenario, h history.History, 
 	}
 	expected := map[string]checker.AlertExpectation{}
 	for _, step := range s.Steps {
-		expected[step.Fault.Name] = step.Fault.Alerts
+		alerts := expectedAlerts(step.Fault, h)
 		if !r.RequireAlerts { // The fault was healed before its alerts were due.
-			expected[step.Fault.Name] = step.Fault.Alerts.Lenient()
+			alerts = alerts.Lenient()
 		}
+		expected[step.Fault.Name] = alerts
 	}
 	outcomes, violations := checker.CheckAlerts(h, fired, expected)
 	result.Alerts = outcomes
 	if s.Plan == nil {
 		result.Verdict.Violations = append(result.Verdict.Violations, violations...)
 	}
+}
+
+// expectedAlerts returns the alerts of a fault under the traffic of a history. The temporary queues of the
+// applications stay down if a fault affects their node, unless a majority has lost that node.
+func expectedAlerts(f fault.Fault, h history.History) checker.AlertExpectation {
+	if len(h.Applications) == 0 || f.StaysHealthy || f.Expect.ServesApplications {
+		return f.Alerts
+	}
+	return f.Alerts.Allowing("RabbitMQQueueDown")
 }

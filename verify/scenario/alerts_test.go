@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -66,6 +67,18 @@ func TestFailingDiskRequiresNodeOrReplicaAlert(t *testing.T) {
 	h.Workload = "classic"
 	_, violations = check(serverDown)
 	assert.Empty(t, violations, "a classic queue has no replicas")
+}
+
+func TestOnlySomeFaultsMayLeaveATemporaryQueueDown(t *testing.T) {
+	h := history.History{Applications: []history.Application{{Name: "subscriber"}}}
+	for name, isAllowed := range map[string]bool{
+		"packets-delayed": false, "leader-killed": false, "leader-partitioned": false, "pair-partitioned": true,
+	} {
+		f, err := fault.Find(name)
+		require.NoError(t, err)
+		assert.Equal(t, isAllowed, slices.Contains(expectedAlerts(f, h).May, "RabbitMQQueueDown"), name)
+		assert.NotContains(t, expectedAlerts(f, history.History{}).May, "RabbitMQQueueDown", name)
+	}
 }
 
 // A typo in an alert name would create an expectation that can never match.

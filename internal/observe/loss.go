@@ -42,6 +42,16 @@ func (e LossError) Error() string {
 		strings.Join(append(losses.Remedies(), OverrideAdvice), " "))
 }
 
+// uncheckedError refuses a restart because the node has not said what the restart would discard.
+type uncheckedError struct{ cause error }
+
+func (e uncheckedError) Error() string {
+	return fmt.Sprintf("the node has not answered whether its restart would discard messages: %v. %s", e.cause,
+		OverrideAdvice)
+}
+
+func (e uncheckedError) Unwrap() error { return e.cause }
+
 // answer is the result of each function of warren_loss.erl.
 type answer struct {
 	Losses plan.Losses
@@ -166,7 +176,7 @@ func (r Restart) Await(ctx context.Context) error { return awaitNoLoss(ctx, r.Wa
 // unchecked decides about a restart whose node has not answered. A node that has failed needs its restart.
 func (r Restart) unchecked(ctx context.Context, err error) error {
 	if !r.AlreadyStopped && !r.Unresponsive && !r.AcceptLoss {
-		return fmt.Errorf("cannot check whether the restart would discard messages: %w. %s", err, OverrideAdvice)
+		return uncheckedError{err}
 	}
 	r.Warn.Printf("The classic queues on %s could not be checked. They lose any transient messages, and any "+
 		"messages over a length limit. The check failed with: %v", r.Node.Host(), err)
@@ -191,8 +201,15 @@ func awaitNoLoss(ctx context.Context, report progress.Func, check func(context.C
 		return wait.AtStage(fewest, err)
 	}
 	err := wait.WhileProgressing(ctx, turnStallTimeout, time.Second, "its turn", staged)
-	if loss, isLoss := errors.AsType[LossError](err); isLoss && ctx.Err() == nil {
+	if ctx.Err() != nil {
+		return err
+	}
+	// These two errors say what to do, so the reason why the wait has ended adds nothing.
+	if loss, isLoss := errors.AsType[LossError](err); isLoss {
 		return loss
+	}
+	if unchecked, isUnchecked := errors.AsType[uncheckedError](err); isUnchecked {
+		return unchecked
 	}
 	return err
 }

@@ -46,7 +46,7 @@ func TestARestartEitherWaitsWithAnOverrideOrNamesItsLoss(t *testing.T) {
 		"an accepted loss":           {restart: Restart{AcceptLoss: true}, answer: backlog, wantWarning: count},
 		"a stopped queue":            {restart: Restart{AlreadyStopped: true}, answer: backlog, wantWarning: count},
 		"a dead-letter target":       {answer: exposed, wantWarning: `"work"`},
-		"no answer":                  {wantError: "cannot check"},
+		"no answer":                  {wantError: "has not answered"},
 		"no answer, accepted":        {restart: Restart{AcceptLoss: true}, wantWarning: "could not be checked"},
 		"no answer from a failed node": {
 			restart: Restart{Unresponsive: true}, wantWarning: "could not be checked",
@@ -149,5 +149,14 @@ func TestARestartWaitsForAsLongAsItsLossShrinks(t *testing.T) {
 
 		growing := changing(func(s int) plan.Loss { return plan.Loss{Cause: plan.NotDurable, Messages: 1 + s} })
 		assert.ErrorAs(t, growing.Await(t.Context()), new(LossError))
+	})
+}
+
+func TestANodeThatNeverAnswersEndsTheWaitWithTheRemedy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		silent := Restart{Evaluate: answering(func() *answer { return nil })}
+		err := silent.Await(t.Context())
+		require.ErrorContains(t, err, "--accept-loss")
+		assert.NotContains(t, err.Error(), "its turn")
 	})
 }

@@ -156,7 +156,7 @@ journey-images:
 
 .PHONY: test-integration
 test-integration: ## run the other required tests, which need root and some Debian packages
-	@$(MAKE) --no-print-directory --keep-going unit-strict unit-race vet-macos cluster-tests
+	@$(MAKE) --no-print-directory --keep-going unit-strict cluster-tests
 
 .PHONY: vet-macos
 vet-macos: ## check that all code and tests also compile for macOS
@@ -169,9 +169,12 @@ unit-strict: tools ## run the unit tests in full, including those that need root
 	$(call heading,All unit tests)
 	@WARREN_TEST_STRICT=1 go test -vet=off ./...
 	@go -C clients test -vet=off ./...
+	$(call heading,The agent and the Go client with the race detector)
+	@CGO_ENABLED=1 go test -race -vet=off -short ./agent/...
+	@CGO_ENABLED=1 go -C clients test -race -vet=off -short ./...
 
 .PHONY: unit-race
-unit-race: tools ## run the unit tests with the race detector, which needs a C compiler
+unit-race: tools ## run all unit tests with the race detector, which needs a C compiler
 	$(call heading,Unit tests with the race detector)
 	@set -o pipefail; status=0; for module in . clients; do \
 		CGO_ENABLED=1 go -C $$module test -race -vet=off -short ./... | $(tested_packages) || status=1; \
@@ -185,8 +188,8 @@ cluster-tests: ## run the short tier of the tests on real clusters
 	@tools/cluster-tests
 
 .PHONY: test-faults
-test-faults: ## run all long tests, which takes many hours: models, the long suite, and the alerts of every fault
-	@$(MAKE) --no-print-directory --keep-going model-tests long-suite alert-tests
+test-faults: ## run all long tests, which takes many hours: races, macOS, models, the long suite, and all alerts
+	@$(MAKE) --no-print-directory --keep-going unit-race vet-macos model-tests long-suite alert-tests
 
 .PHONY: model-tests
 model-tests: ## run many random schedules against the models of the planner and the client

@@ -41,6 +41,8 @@ const settleTime = 5 * time.Minute
 const reloadGracePeriod = 45 * time.Second
 
 // TestClusterLifecycle deploys a cluster, changes it, repairs it and destroys it.
+//
+//cluster:long
 func TestClusterLifecycle(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:pluginFiles": []string{pulumitest.PluginArchive(t, "our_plugin-1.ez", "our_plugin", "1")},

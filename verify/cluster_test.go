@@ -23,6 +23,8 @@ import (
 )
 
 // TestExampleModule runs the test in examples/verify. One fault is enough, and shows that -run selects it.
+//
+//cluster:long
 func TestExampleModule(t *testing.T) {
 	// This stack is never deployed. The example's cluster takes its name, so it is removed whatever happens.
 	s := livestack.New(t, nil)

@@ -157,6 +157,7 @@ func TestAResumedRestoreReportsAnExpiredDeadLetterTarget(t *testing.T) {
 
 // A restore must not silently discard expired messages because their dead-letter target has expired.
 //
+//cluster:long
 //cluster:shared
 func TestARestoreNoticesAMissingDeadLetterTarget(t *testing.T) {
 	c := livetest.Open(t)

@@ -26,6 +26,7 @@ import (
 // another node must start an election immediately. As a control, the test then disables the module. The
 // queues still get new leaders, but no immediate election may be logged.
 //
+//cluster:long
 //cluster:shared
 func TestFollowersCallElectionsAtOnce(t *testing.T) {
 	c := livetest.Open(t)

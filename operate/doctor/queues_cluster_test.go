@@ -24,6 +24,7 @@ import (
 // still report both by name, although RabbitMQ omits stopped queues when it is asked to list queues with
 // their message counts.
 //
+//cluster:long
 //cluster:shared
 func TestStoppedQueuesAreReported(t *testing.T) {
 	c := livetest.Open(t)

@@ -28,6 +28,7 @@ import (
 // TestAQueueMovesWhileMessagesFlow moves a classic queue to a quorum queue, and interrupts the move once.
 // Messages are published through an exchange throughout, and for a while also directly to the old queue.
 //
+//cluster:long
 //cluster:shared
 func TestAQueueMovesWhileMessagesFlow(t *testing.T) {
 	c := livetest.Open(t)

@@ -194,7 +194,11 @@ func (o operator) maintain() {
 	o.step("up without changes", nil, func(o operator) { o.run("up") })
 
 	archives, key := o.t.TempDir(), filepath.Join(o.t.TempDir(), "backup.key")
-	for i := range 3 {
+	backups := 3
+	if testing.Short() {
+		backups = 1
+	}
+	for i := range backups {
 		o.step(fmt.Sprint("backup ", i+1), []string{classicNode(o.cluster).Container}, func(o operator) {
 			o.run("backup", archives+"/", "--key", key, "--yes")
 		})

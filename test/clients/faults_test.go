@@ -178,6 +178,7 @@ func TestEveryQueueFindsItsNewLeader(t *testing.T) {
 
 // No goroutines or connections are leaked over 1,000 reconnects.
 //
+//cluster:long
 //cluster:shared
 func TestNoLeakOverManyReconnects(t *testing.T) {
 	const reconnects = 1000
@@ -285,6 +286,7 @@ func heapInUse() uint64 {
 // subscription attempts when the majority returns. Each abandoned subscription then receives messages,
 // which count as failed deliveries, and the queue drops a message that exceeds its delivery limit.
 //
+//cluster:long
 //cluster:shared
 func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	const consumers, outage = 3, 30 * time.Second

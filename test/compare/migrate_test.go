@@ -17,7 +17,9 @@ import (
 	"warren/internal/wait"
 )
 
-// TestMigration covers a migration from RabbitMQ 3.10. Without -short, it also covers an aborted migration.
+// TestMigration covers a migration from RabbitMQ 3.10, and an aborted migration.
+//
+//cluster:long
 func TestMigration(t *testing.T) {
 	testMigration(t, newStack(t), "3.10")
 }
@@ -45,9 +47,6 @@ func testMigration(t *testing.T, s *stack, series string) {
 		{"migrate", "migrate from " + series, migrate},
 		{"abort", "abort to " + series, abort},
 	} {
-		if test.name == "abort" && testing.Short() {
-			continue
-		}
 		t.Run(test.name, func(t *testing.T) {
 			r := s.newDisturbedRun(t, old.broker, test.name)
 			defer func() {

@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"testing"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -182,24 +181,6 @@ func patterns(d delays) []*pattern {
 		otherProtocol("mqtt5", "MQTT 5", publishMQTT),
 		streamProtocol(),
 	}
-}
-
-// corePatterns are the names of the patterns that run with -short. They contain one example of each way in
-// which a command can lose or alter a message. The names are the values of pattern.name, which often differ
-// from the names of the constructors: "held" is delayedRetries, for example.
-var corePatterns = []string{
-	"topic-classic", "ttl-classic", "expiration-quorum", "held", "attempts", "dlx-direct", "faults", "forged",
-	"priority-quorum", "limit-lower-policy", "poller", "caller", "shards", "amqp10",
-}
-
-// selectedPatterns returns the patterns that this run of the tests covers.
-func selectedPatterns(d delays) []*pattern {
-	if !testing.Short() {
-		return patterns(d)
-	}
-	return slices.DeleteFunc(patterns(d), func(p *pattern) bool {
-		return !slices.Contains(corePatterns, p.name)
-	})
 }
 
 const (

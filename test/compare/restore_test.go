@@ -17,6 +17,8 @@ import (
 // TestBackups covers both a full restore and a restore of individual queues, from the same archive. Some
 // test applications delay their messages, by letting them wait in a queue until they expire and are
 // dead-lettered to a work queue. These delays end between the backup and the restore.
+//
+//cluster:long
 func TestBackups(t *testing.T) {
 	s := newStack(t)
 	// expected contains the deliveries of a run without any Warren command. The other runs are compared with

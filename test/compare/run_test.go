@@ -28,7 +28,7 @@ type applicationGroup []*application
 func newRun(t *testing.T, b broker, name string, d delays, idleTimeout time.Duration) applicationGroup {
 	t.Helper()
 	var r applicationGroup
-	for _, p := range selectedPatterns(d) {
+	for _, p := range patterns(d) {
 		if p.needsRabbitMQ4 && b.isRabbitMQ3 {
 			continue
 		}
@@ -156,7 +156,7 @@ func (r applicationGroup) verify(t *testing.T, column string, expected baseline)
 	require.NoError(t, err)
 	documented, err := parseTable(string(page))
 	require.NoError(t, err)
-	for _, p := range selectedPatterns(delays{}) {
+	for _, p := range patterns(delays{}) {
 		cell, applies := cells[p.title]
 		if !applies {
 			cell = notApplicable

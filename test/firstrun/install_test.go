@@ -80,6 +80,7 @@ func (u *user) assertNothingToDo() {
 	assert.NotRegexp(u.t, "Copied|Pulling|Testing the image|warning", output)
 }
 
+//cluster:long
 func TestFirstRunOnOneMachine(t *testing.T) {
 	lab, registry := newLab(t, "first", hosts.Docker{Newest: true, ContainerdStore: true, IPv6: true})
 	u := newUser(t, lab)

@@ -71,6 +71,7 @@ func runOnCluster(
 
 // These faults complement those that verify.Run injects by default.
 //
+//cluster:long
 //cluster:shared
 func TestShortSelectionPasses(t *testing.T) {
 	c := livetest.Open(t)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dlclark/regexp2"
+	"github.com/dlclark/regexp2/v2"
 
 	"warren/topology"
 )

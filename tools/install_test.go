@@ -67,13 +67,13 @@ func TestInstallUsesTheOfficialDownload(t *testing.T) {
 	release := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(release, "pulumi"), 0o755))
 	for name, script := range map[string]string{
-		"pulumi":             "#!/usr/bin/env bash\n[ $1 != version ] || echo v3.259.0\n",
+		"pulumi":             "#!/usr/bin/env bash\n[ $1 != version ] || echo v3.281.0\n",
 		"pulumi-language-go": "#!/usr/bin/env bash\n",
 	} {
 		require.NoError(t, os.WriteFile(filepath.Join(release, "pulumi", name), []byte(script), 0o755))
 	}
 	for _, system := range []string{"linux-x64", "linux-arm64", "darwin-x64", "darwin-arm64"} {
-		archive := filepath.Join(release, "pulumi-v3.259.0-"+system+".tar.gz")
+		archive := filepath.Join(release, "pulumi-v3.281.0-"+system+".tar.gz")
 		require.NoError(t, exec.Command("tar", "-czf", archive, "-C", release, "pulumi").Run())
 	}
 	curl := needs.Program(t, "curl")
@@ -92,8 +92,8 @@ func TestInstallUsesTheOfficialDownload(t *testing.T) {
 	p.write("internal/project/pulumi.sha256", pinned)
 	output, err = p.install()
 	require.NoError(t, err, output)
-	assert.Contains(t, output, "Pulumi v3.259.0: downloaded")
-	assert.Contains(t, p.read(".warren/tools/pulumi"), "v3.259.0")
+	assert.Contains(t, output, "Pulumi v3.281.0: downloaded")
+	assert.Contains(t, p.read(".warren/tools/pulumi"), "v3.281.0")
 	assert.FileExists(t, p.file(".warren/tools/pulumi-language-go"))
 	assert.NotContains(t, p.calls(), "cmd/pulumi", "a downloaded tool must not be built")
 }
@@ -113,7 +113,7 @@ func (p *project) withPluginServer(handler http.HandlerFunc) {
 }
 
 const (
-	officialPlugin   = "home/plugins/resource-docker-v4.10.0/pulumi-resource-docker"
+	officialPlugin   = "home/plugins/resource-docker-v4.11.2/pulumi-resource-docker"
 	substitutePlugin = ".warren/tools/pulumi-resource-docker"
 )
 
@@ -174,8 +174,8 @@ func TestInstallBuildsOnce(t *testing.T) {
 
 func TestInstallExplainsAFailedBuild(t *testing.T) {
 	for name, test := range map[string]struct{ goOutput, explanation string }{
-		"old Go": {"go: go.mod requires go >= 1.26 (running go 1.20; GOTOOLCHAIN=local)",
-			"go1.20 is too old: install Go 1.26"},
+		"old Go": {"go: go.mod requires go >= 1.27 (running go 1.20; GOTOOLCHAIN=local)",
+			"go1.20 is too old: install Go 1.27"},
 		"no network": {"dial tcp: lookup proxy.example: no such host",
 			"cannot be downloaded through GOPROXY=https://proxy.example"},
 		"no space":      {"write /tmp/x: no space left on device", "the disk is full"},
@@ -200,7 +200,7 @@ func TestInstallNeedsGo(t *testing.T) {
 	p.withoutDownloads()
 	output, err := p.install()
 	require.Error(t, err)
-	assert.Contains(t, output, "Go is not on PATH: install Go 1.26")
+	assert.Contains(t, output, "Go is not on PATH: install Go 1.27")
 }
 
 func TestInstallNeedsSpace(t *testing.T) {

@@ -1,9 +1,9 @@
 module example.com/shop-clients
 
-go 1.26.0
+go 1.27.0
 
 require warren/clients v0.1.0
 
-require github.com/rabbitmq/amqp091-go v1.16.0 // indirect
+require github.com/rabbitmq/amqp091-go v1.17.0 // indirect
 
 replace warren/clients => ../../clients

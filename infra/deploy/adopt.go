@@ -25,7 +25,7 @@ import (
 // volumes, so the next deployment would replace every imported container.
 
 // dockerPluginVersion is the version of the Docker provider that the Pulumi program requests.
-const dockerPluginVersion = "4.10.0"
+const dockerPluginVersion = "4.11.2"
 
 // providerOutputs contains the outputs that the provider would add to each type of resource: the version of
 // its format, its defaults, and the collections that it computes. Their values are not compared, but the

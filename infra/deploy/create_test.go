@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/santhosh-tekuri/jsonschema/v5"
+	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
@@ -168,7 +168,7 @@ func TestSchemasAcceptTheProjectFiles(t *testing.T) {
 		asJSON, err := json.Marshal(value)
 		require.NoError(t, err)
 		require.NoError(t, json.Unmarshal(asJSON, &value))
-		return jsonschema.MustCompile(filepath.Join(dir, ".warren", schema)).Validate(value)
+		return jsonschema.NewCompiler().MustCompile(filepath.Join(dir, ".warren", schema)).Validate(value)
 	}
 	check := func(t *testing.T, schema, file string) {
 		text, err := os.ReadFile(file)

@@ -33,7 +33,7 @@ var ErrNoPulumi = errors.New("there is no pulumi on PATH: run `warren preview` t
 //go:embed pulumi.sha256
 var checksums string
 
-// pulumiVersion is the version of the archives in checksums, such as "v3.259.0".
+// pulumiVersion is the version of the archives in checksums, such as "v3.281.0".
 var pulumiVersion = regexp.MustCompile(`pulumi-(v[\d.]+)-`).FindStringSubmatch(checksums)[1]
 
 // oldestPulumi is the oldest version of the CLI that Warren supports. It matches requiredPulumiVersion in

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"warren/clients"
@@ -128,7 +128,7 @@ func produceWithAMQP091(ctx context.Context, endpoint, queue string, l load, m *
 	for m.awaitTurn(ctx) {
 		window <- struct{}{}
 		sent := time.Now()
-		message.MessageId, message.Timestamp = uuid.NewString(), sent
+		message.MessageId, message.Timestamp = uuid.New().String(), sent
 		var confirmation *amqp.DeferredConfirmation
 		if confirmation, err = channel.PublishWithDeferredConfirm("", queue, true, false, message); err != nil {
 			break

@@ -144,7 +144,7 @@ func queryAll[T any](
 // result of the one that comes first in the list of servers.
 func (c *Client) Query(ctx context.Context, expr string) (model.Vector, error) {
 	results, err := queryAll(ctx, c.servers, func(ctx context.Context, s server) (model.Value, error) {
-		value, _, err := v1.NewAPI(s).Query(ctx, expr, time.Time{})
+		value, _, _, err := v1.NewAPI(s).Query(ctx, expr, time.Time{})
 		return value, err
 	})
 	if err != nil {
@@ -160,7 +160,7 @@ func (c *Client) Range(
 	ctx context.Context, expr string, from, to time.Time, step time.Duration,
 ) (model.Matrix, error) {
 	results, err := queryAll(ctx, c.servers, func(ctx context.Context, s server) (model.Value, error) {
-		value, _, err := v1.NewAPI(s).QueryRange(ctx, expr, v1.Range{Start: from, End: to, Step: step})
+		value, _, _, err := v1.NewAPI(s).QueryRange(ctx, expr, v1.Range{Start: from, End: to, Step: step})
 		return value, err
 	})
 	if err != nil {

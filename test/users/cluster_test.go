@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -165,7 +165,7 @@ func (w *workload) publish(ctx context.Context) {
 	for wait.Sleep(ctx, publishInterval) == nil {
 		pending.Go(func() {
 			m := clients.Message{
-				ID: uuid.NewString(), Exchange: topology.DefaultExchange, RoutingKey: topology.DefaultRoutingKey,
+				ID: uuid.New().String(), Exchange: topology.DefaultExchange, RoutingKey: topology.DefaultRoutingKey,
 			}
 			if err := w.producer.Publish(context.WithoutCancel(ctx), m); err != nil {
 				w.failedPublishes.Add(1)

@@ -1,8 +1,8 @@
 // Command pulumi-resource-docker is a substitute for Pulumi's Docker provider plugin, for machines that
 // cannot download the official plugin.
 //
-// The official plugin contains terraform-provider-docker v3.8.0, which is not available as a Go module.
-// This command uses the later commit that is named in go.mod, makes it as strict as v3.8.0 (see strict.go),
+// The official plugin contains terraform-provider-docker v3.9.0, which is not available as a Go module.
+// This command uses the later commit that is named in go.mod, makes it as strict as v3.9.0 (see strict.go),
 // and wraps it with pulumi-terraform-bridge. Its resource types, names and defaults match the public SDK,
 // github.com/pulumi/pulumi-docker/sdk/v4. The Image resource (docker-build) and the functions are omitted.
 package main

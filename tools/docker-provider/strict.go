@@ -12,8 +12,8 @@ import (
 	docker "github.com/terraform-providers/terraform-provider-docker/internal/provider"
 )
 
-// strict makes the Terraform provider behave like v3.8.0, the version in Pulumi's official plugin, by
-// reverting the later upstream changes that made it more lenient. Numbers such as #808 in the comments
+// strict makes the Terraform provider behave like v3.9.0, the version in Pulumi's official plugin, by
+// reverting the later upstream changes that made it more lenient. Numbers such as #891 in the comments
 // refer to the upstream pull requests that are reverted. Volumes, networks and images behave the same in
 // both versions, except for building images, which Warren does not use.
 func strict(p *schema.Provider) *schema.Provider {
@@ -22,12 +22,7 @@ func strict(p *schema.Provider) *schema.Provider {
 		if err := ping(ctx, d); err != nil {
 			return nil, diag.Errorf("Docker native provider returned an unexpected error from Configure: %s", err)
 		}
-		meta, problems := configure(ctx, d)
-		if problems.HasError() {
-			return meta, problems
-		}
-		_, err := meta.(*docker.ProviderConfig).MakeClient(ctx, d) // #808: The engine must be reachable now.
-		return meta, diag.FromErr(err)
+		return configure(ctx, d)
 	}
 
 	container := p.ResourcesMap["docker_container"]
@@ -76,7 +71,7 @@ func ping(ctx context.Context, d *schema.ResourceData) error {
 type operation = func(context.Context, *schema.ResourceData, any) diag.Diagnostics
 
 // readingAll wraps an operation so that it finishes by reading the container's state in the same way as
-// v3.8.0.
+// v3.9.0.
 func readingAll(do operation) operation {
 	return func(ctx context.Context, d *schema.ResourceData, meta any) diag.Diagnostics {
 		mustRun := d.Get("must_run").(bool)
@@ -91,17 +86,17 @@ func readingAll(do operation) operation {
 		if err != nil {
 			return diag.FromErr(err)
 		}
-		if !found.State.Running && mustRun { // #841: v3.8.0 removes the container, even in a preview.
+		if !found.State.Running && mustRun { // #841: v3.9.0 removes the container, even in a preview.
 			return diag.Errorf("container %s must be running, but is not", d.Id())
 		}
 		var limits []any
 		for _, l := range found.HostConfig.Ulimits {
 			limits = append(limits, map[string]any{"name": l.Name, "soft": int(l.Soft), "hard": int(l.Hard)})
 		}
-		// #888, #947: v3.8.0 stores the engine's default log options and ulimits in the state.
+		// #888, #947: v3.9.0 stores the engine's default log options and ulimits in the state.
 		read := map[string]any{"log_opts": found.HostConfig.LogConfig.Config, "ulimit": limits}
 		if !found.State.Running {
-			// #842: v3.8.0 reports no ports for a stopped container.
+			// #842: v3.9.0 reports no ports for a stopped container.
 			read["ports"] = nil
 		}
 		for name, value := range read {

@@ -1,6 +1,6 @@
 module warren/tools/language-go
 
-go 1.26
+go 1.27.0
 
 tool github.com/pulumi/pulumi/sdk/v3/go/pulumi-language-go
 

@@ -4,7 +4,7 @@ runs:
   using: composite
   steps:
     - uses: actions/setup-go@v6
-      with: {go-version: "1.26", check-latest: true}
+      with: {go-version: "1.27", check-latest: true}
     # Install the official Pulumi CLI and Docker plugin. Otherwise tools/install would build a substitute
     # plugin.
     - id: pinned

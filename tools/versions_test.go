@@ -30,6 +30,8 @@ func TestModulesRequireTheSameVersions(t *testing.T) {
 	// The module that builds Pulumi's language host for Go may require an older SDK, because newer versions of
 	// the SDK no longer contain that program.
 	delete(required[languageHost], sdk)
+	// The Terraform provider needs an older major version of Docker's CLI library.
+	delete(required["docker-provider/go.mod"], "github.com/docker/cli")
 	assert.Empty(t, differences(required),
 		"upgrade the older versions with `go get MODULE@VERSION` in their directories")
 }

@@ -47,6 +47,8 @@ type fakeObservedCluster struct {
 	// raft contains each node's Raft metrics.
 	raft    map[string]rabbitmq.RaftGroups
 	streams map[rabbitmq.QueueName][]rabbitmq.StreamReplica
+	// unlistedKhepri contains the running members of the metadata store that the metrics omit.
+	unlistedKhepri map[string]*rabbitmq.RaftGroup
 	// appState is the result of AppState, and each call of AppState advances the clock by appStateDelay.
 	appState      rabbitmq.AppState
 	appStateDelay time.Duration
@@ -205,6 +207,11 @@ func (cluster *fakeObservedCluster) Messages(context.Context, string) (map[rabbi
 
 func (cluster *fakeObservedCluster) Raft(_ context.Context, node string) (rabbitmq.RaftGroups, error) {
 	return cluster.raft[node], nil
+}
+
+func (cluster *fakeObservedCluster) Khepri(_ context.Context, node string) (*rabbitmq.RaftGroup, error) {
+	cluster.toolCalls++
+	return cluster.unlistedKhepri[node], nil
 }
 
 func (cluster *fakeObservedCluster) Streams(
@@ -803,6 +810,15 @@ func TestKhepriUsesRaftMetrics(t *testing.T) {
 	assert.Equal(t, plan.Khepri, m.Store)
 	assert.True(t, m.Group.Replicas[1].CaughtUp.Is(true))
 	assert.True(t, m.Group.Replicas[2].CaughtUp.Is(false))
+}
+
+func TestAKhepriMemberWithoutMetricsIsAskedDirectly(t *testing.T) {
+	cluster := threeNodes()
+	cluster.raft = map[string]rabbitmq.RaftGroups{r1: {Khepri: &rabbitmq.RaftGroup{Stored: 9, CommitIndex: 9}}}
+	cluster.unlistedKhepri = map[string]*rabbitmq.RaftGroup{r2: {Stored: 9, CommitIndex: 9}}
+	replicas := cluster.observer().Observe(t.Context()).Metadata.Group.Replicas
+	assert.True(t, replicas[1].Online.Is(true) && replicas[1].CaughtUp.Is(true))
+	assert.True(t, replicas[2].Online.Is(false), "this member has really stopped")
 }
 
 func TestNodeWithClosedDistributionPortIsUnreachable(t *testing.T) {

@@ -47,6 +47,7 @@ type RabbitMQ interface {
 	CountQueues(ctx context.Context, node string) (int, error)
 	Messages(ctx context.Context, node string) (map[rabbitmq.QueueName]int, error)
 	Raft(ctx context.Context, node string) (rabbitmq.RaftGroups, error)
+	Khepri(ctx context.Context, node string) (*rabbitmq.RaftGroup, error)
 	Streams(ctx context.Context, node string) (map[rabbitmq.QueueName][]rabbitmq.StreamReplica, error)
 	FeatureFlags(ctx context.Context, node string) ([]rabbitmq.FeatureFlag, error)
 	Users(ctx context.Context, node string) ([]rabbitmq.User, error)

@@ -87,47 +87,6 @@ func (s *scan) readRaft(ctx context.Context) {
 	}
 }
 
-// readMetadata fills in the state of the metadata store from s.raft. The store is Khepri if any node
-// reports a Khepri replica, and Mnesia if nodes responded but none does. Every member of the cluster is a
-// voter in Khepri, because a joining node copies the store before it boots. The group's leader is left
-// empty, because the nodes' metrics do not show it.
-func (s *scan) readMetadata(ctx context.Context) {
-	committed := rabbitmq.Index(-1)
-	for _, groups := range s.raft {
-		s.state.Metadata.Store = plan.Mnesia
-		if groups.Khepri != nil {
-			committed = max(committed, groups.Khepri.CommitIndex)
-		}
-	}
-	if committed < 0 {
-		return
-	}
-	s.state.Metadata.Store = plan.Khepri
-	for _, n := range s.state.Nodes {
-		if !n.Member.Is(true) {
-			continue
-		}
-		r := plan.Replica{Node: n.Name, Voter: plan.Known(true)}
-		groups, responded := s.raft[n.Name]
-		switch {
-		case responded && groups.Khepri != nil:
-			r.Online = plan.Known(true)
-			r.CaughtUp = plan.Known(groups.Khepri.Stored >= committed || s.khepriCaughtUp(ctx, n.Name, committed))
-		case responded, n.State == plan.Down, n.State == plan.AppStopped:
-			r.Online, r.CaughtUp = plan.Known(false), plan.Known(false)
-		}
-		s.state.Metadata.Group.Replicas = append(s.state.Metadata.Group.Replicas, r)
-	}
-}
-
-// khepriCaughtUp queries a node again whose Khepri replica appeared to lag, and reports whether the replica
-// has reached the committed index. The nodes are queried one after another, so the apparent lag may only
-// mean that entries were committed between two queries.
-func (s *scan) khepriCaughtUp(ctx context.Context, node plan.NodeName, committed rabbitmq.Index) bool {
-	groups, err := s.rabbit.Raft(ctx, string(node))
-	return err == nil && groups.Khepri != nil && groups.Khepri.Stored >= committed
-}
-
 // listQueues lists the queues of all virtual hosts. It returns an error rather than an incomplete list.
 func (o *Observer) listQueues(ctx context.Context, node string) ([]rabbitmq.Queue, error) {
 	// RabbitMQ only lists the queues of virtual hosts in which the user has permissions, so an agent first

@@ -19,6 +19,13 @@ func (c *Client) Evaluator(node string) erlang.Evaluator {
 	}
 }
 
+// Khepri returns the state of a node's member of the metadata store, or nil if that member is not running.
+// [Client.Raft] is much quicker, but misses a member that RabbitMQ created before 4.2.
+func (c *Client) Khepri(ctx context.Context, node string) (member *RaftGroup, err error) {
+	err = c.call(ctx, node, "khepri", nil, &member)
+	return member, err
+}
+
 // NonVoters returns the nodes whose replicas are not voters, according to the leader of each given quorum
 // queue. leaders maps the queues to the nodes of their leaders. A leader that does not respond is omitted.
 func (c *Client) NonVoters(

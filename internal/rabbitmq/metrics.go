@@ -54,7 +54,7 @@ type RaftGroup struct{ Stored, CommitIndex Index }
 // node.
 type RaftGroups struct {
 	Queues map[QueueName]RaftGroup
-	// Khepri is nil if the node does not use Khepri.
+	// Khepri is nil if the node has no such member, or one without metrics. See [Client.Khepri].
 	Khepri *RaftGroup
 }
 

@@ -4,7 +4,7 @@
 
 -export([app_state/1, in_maintenance/1, report/1, max_message_size/1, set_address/1, forget_certificates/1,
          quorum_groups/1, streams/1, add_replica/1, remove_replica/1, transfer_leadership/1, crashed_queues/1,
-         non_voters/1, write_missing_plugins/1, self_test/1]).
+         non_voters/1, khepri/1, write_missing_plugins/1, self_test/1]).
 -actions([set_address/1, forget_certificates/1, add_replica/1, remove_replica/1, transfer_leadership/1,
           write_missing_plugins/1]).
 
@@ -26,6 +26,8 @@
 -define(TRANSFER_TIMEOUT, 2000).
 %% The name of the Raft server that manages the replicas of all streams.
 -define(STREAM_COORDINATOR, rabbit_stream_coordinator).
+%% The name of the Raft server of the metadata store.
+-define(KHEPRI, rabbitmq_metadata).
 
 %%% The node
 
@@ -103,6 +105,16 @@ configured_backends() ->
     end.
 
 %%% Observing replicas
+
+%% khepri describes the node's member of the metadata store. It returns null if that member is not running.
+-spec khepri(null) -> #{stored := integer(), commitIndex := integer()} | null.
+khepri(_) ->
+    case is_pid(whereis(?KHEPRI)) andalso ra:key_metrics({?KHEPRI, node()}) of
+        #{commit_index := Committed, last_written_index := Written, snapshot_index := Snapshot} ->
+            #{stored => max(Written, Snapshot), commitIndex => Committed};
+        _ ->
+            null
+    end.
 
 %% crashed_queues returns the classic queues whose process is gone although their node is running. It fails if
 %% a running node does not respond.
@@ -370,6 +382,7 @@ self_test(#{quorum := #{<<"name">> := QuorumName} = Quorum, stream := #{<<"name"
     ok = forget_certificates(null),
     [] = missing_plugins(),
     [] = crashed_queues(null),
+    true = is_map(khepri(null)) =:= is_pid(whereis(?KHEPRI)),
     #{queues := [#{name := QuorumName}], first := [#{commit_index := [First]}], second := [Second]} =
         quorum_groups(null),
     #{node := Self, state := [leader], membership := [voter], last_written_index := [Last]} = Second,

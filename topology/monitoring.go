@@ -8,8 +8,8 @@ import (
 // AlertmanagerMemory is the memory limit of Alertmanager's container, in bytes.
 const AlertmanagerMemory = 128 << 20
 
-// GrafanaMemory is the memory limit of Grafana's container, in bytes.
-const GrafanaMemory = 384 << 20
+// GrafanaMemory is the memory limit of Grafana's container, in bytes. It is Grafana's stated minimum.
+const GrafanaMemory = 512 << 20
 
 // WatchdogReceiver is the name of the Alertmanager receiver for the watchdog alert, which always fires to
 // show that alerting works. The receiver gets no other alerts.

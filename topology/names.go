@@ -204,6 +204,12 @@ const (
 // makes a command-line tool two to three times slower, which delays the drain of a node.
 const NoBusyWaitArgs = "+sbwt none +sbwtdcpu none +sbwtdio none"
 
+// SmallVMArgs contains the flags for every Erlang virtual machine other than a broker's. They give it one
+// scheduler, and small tables of processes and ports. Erlang otherwise sizes its table of ports by the open
+// file limit, which costs over 2 GB on some engines. Turning off the allocators or their caches would save
+// more memory, but makes a tool twice as slow.
+const SmallVMArgs = NoBusyWaitArgs + " +P 4096 +Q 1024 +S 1:1"
+
 // UnreachableEngine is the placeholder address for the Docker provider of a host that does not respond. It
 // is an ssh:// address because the provider pings the engine for every other kind of address, and a failed
 // ping makes the provider fail even for unchanged resources (see provider/image.go in pulumi-docker 4.10).

@@ -99,7 +99,7 @@ func (s Series) HasDeprecatedFeatures() bool { return s.atLeast(3, 13) }
 
 // MayDenyTransientQueues reports whether some releases of the series reject queues that are neither durable
 // nor exclusive, unless the deprecated feature transient_nonexcl_queues is permitted. RabbitMQ 4.3.5 does.
-func (s Series) MayDenyTransientQueues() bool { return s == Series{4, 3} }
+func (s Series) MayDenyTransientQueues() bool { return s.atLeast(4, 3) }
 
 // CoordinatesFormation reports whether the nodes of a new cluster agree on which node forms the cluster.
 // Before 3.13 (rabbitmq-server pull request 9797), the first node tried to join the other nodes until it
@@ -117,15 +117,6 @@ func (s Series) KeepsLostQueues() bool { return s.atLeast(4, 2) }
 // RefusesConnections reports whether a node at its connection limit refuses further connections. In 3.10
 // such connections hang instead. The connections of health checks hang too, so the node is marked as dead.
 func (s Series) RefusesConnections() bool { return s.atLeast(3, 11) }
-
-// ConnectionLimitKey returns the rabbitmq.conf key that limits the number of connections to a node. The key
-// was renamed in 4.3, and older series accept only the old name.
-func (s Series) ConnectionLimitKey() string {
-	if s.atLeast(4, 3) {
-		return "max_connections"
-	}
-	return "connection_max"
-}
 
 // LimitsChannelsPerNode reports whether rabbitmq.conf accepts channel_max_per_node.
 func (s Series) LimitsChannelsPerNode() bool { return s.atLeast(3, 13) }

@@ -62,6 +62,7 @@ func TestCapabilities(t *testing.T) {
 		"coordinated formation": {Series.CoordinatesFormation, since(3, 13)},
 		"Khepri":                {Series.NewClustersUseKhepri, since(4, 2)},
 		"predeclared queues":    {Series.HasPredeclaredQueues, since(4, 0)},
+		"transient queues":      {Series.MayDenyTransientQueues, since(4, 3)},
 		"dropped returns":       {Series.DropsReturnedMessages, until(4, 3)},
 	} {
 		for _, series := range allSeries {

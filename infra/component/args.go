@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"time"
 
 	"warren/topology"
@@ -118,12 +119,19 @@ func (a *ClusterArgs) resolve(now time.Time) (*topology.Cluster, error) {
 		joinProblems(err, problems.Err(), stackconfig.ValidateSecrets(withDefaults(a.Secrets, placeholders)))
 }
 
+// grafanaVariable matches what Grafana expands in the value of a setting.
+var grafanaVariable = regexp.MustCompile(`\$(__\w+)?\{[^}]+\}`)
+
 // conflicts returns a problem for each argument that contradicts the cluster's settings, and for each
 // client CA certificate that has expired.
 func (a *ClusterArgs) conflicts(cluster *topology.Cluster, now time.Time) (problems topology.Problems) {
 	if a.AlertReceivers != "" && !cluster.HasPrometheus() {
 		problems.Add(stackconfig.ReceiversSetting, "is set, but the stack has no Alertmanager",
 			"set warren:monitoring to true, or remove it")
+	}
+	if grafanaVariable.MatchString(a.Secrets.StatsPassword) && cluster.HasGrafana() {
+		problems.Add("statsPassword", "contains text like ${name}, which Grafana would replace",
+			"choose another password")
 	}
 	if a.Certificate.IsSet() && !cluster.HasTLS() {
 		problems.Add(certificate.CertificateSetting, "is set, but warren:tls is off",

@@ -2,6 +2,7 @@ package component
 
 import (
 	"testing"
+	"time"
 
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 	"github.com/stretchr/testify/assert"
@@ -10,6 +11,7 @@ import (
 	"warren/test/enginetest"
 	"warren/test/pulumitest"
 	"warren/topology"
+	"warren/topology/stackconfig"
 )
 
 func TestTwoClustersInOneProgram(t *testing.T) {
@@ -107,4 +109,18 @@ func TestTheDockerContextSettingIsRefused(t *testing.T) {
 		info.Config = map[string]string{"docker:context": "prod"}
 	})
 	assert.ErrorContains(t, err, "pulumi config rm docker:context")
+}
+
+func TestAPasswordThatGrafanaWouldExpandIsRefused(t *testing.T) {
+	config := monitoredConfig
+	config.Monitoring.GrafanaImage = "grafana/grafana:12.2.0"
+	withGrafana, err := stackconfig.New("test", config)
+	require.NoError(t, err)
+	withoutGrafana, err := stackconfig.New("test", topology.Config{})
+	require.NoError(t, err)
+	for password, refused := range map[string]bool{"pa$$word$x": false, "a${b}": true, "$__file{/x}": true} {
+		args := ClusterArgs{Secrets: topology.Secrets{StatsPassword: password}}
+		assert.Equal(t, refused, args.conflicts(withGrafana, time.Now()).Err() != nil, password)
+		assert.Empty(t, args.conflicts(withoutGrafana, time.Now()), password)
+	}
 }

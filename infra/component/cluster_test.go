@@ -289,6 +289,20 @@ func TestTheNodeTemplateMatchesARealNodeButHasNoNetworkOrData(t *testing.T) {
 	assert.False(t, template.Inputs.HasValue("volumes") || template.Inputs.HasValue("ports"))
 }
 
+func TestAnEngineWithoutSwapLimitsGetsTheValueThatItStores(t *testing.T) {
+	r := runProgram(t, func(ctx *pulumi.Context) error {
+		_, err := newCluster(ctx, "orders", ClusterArgs{PlainNames: true}, &enginetest.Fake{NoSwapLimit: true})
+		return err
+	})
+	containers := r.OfType(pulumitest.Container)
+	require.True(t, containers["rabbit1"].Inputs.HasValue("memory"))
+	for name, c := range containers {
+		if c.Inputs.HasValue("memory") {
+			assert.Equal(t, -1.0, c.Inputs["memorySwap"].NumberValue(), name)
+		}
+	}
+}
+
 func TestMemoryLimit(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{MemoryLimit: "512MiB"})
 	node := r.OfType(pulumitest.Container)["rabbit1"].Inputs

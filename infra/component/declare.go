@@ -80,6 +80,7 @@ func (h *dockerHost) newStoppedContainer(
 	args.Start = pulumi.Bool(false)
 	args.Attach = pulumi.Bool(true)
 	args.MustRun = pulumi.Bool(false)
+	args.MemorySwap = h.memorySwap(args.Memory)
 	args.LogDriver = pulumi.String(h.Topology.LogDriver)
 	// The log options are marked as secret, because some log drivers accept a token as an option.
 	options := pulumi.ToStringMap(h.Topology.LogOptions).ToStringMapOutput()
@@ -92,6 +93,16 @@ func (h *dockerHost) newStoppedContainer(
 	return docker.NewContainer(ctx, name, args, slices.Concat([]pulumi.ResourceOption{
 		pulumi.DeleteBeforeReplace(false), pulumi.IgnoreChanges(ignored), removeOldContainer,
 	}, opts)...)
+}
+
+// memorySwap returns the limit on the sum of a container's memory and swap. It equals the memory limit, which
+// disables swap, because a server that swaps fails slowly. An engine that cannot limit swap stores -1 instead
+// of any other value, which every deployment would then try to correct.
+func (h *dockerHost) memorySwap(memory pulumi.IntPtrInput) pulumi.IntPtrInput {
+	if memory != nil && slices.Contains(h.report.WithoutSwapLimit, h.host) {
+		return pulumi.Int(-1)
+	}
+	return memory
 }
 
 // beforeCreate returns a resource option that makes Pulumi call a function before it creates or replaces

@@ -95,7 +95,8 @@ func newProvider(
 	providerArgs := &docker.ProviderArgs{
 		Host: pulumi.String(host.Engine), DisableDockerDaemonCheck: pulumi.Bool(true),
 	}
-	if host.CertPath != "" {
+	// Without a path, the provider takes DOCKER_CERT_PATH, and then uses TLS even for an ssh:// address.
+	if host.CertPath != "" || strings.HasPrefix(host.Engine, "ssh://") {
 		providerArgs.CertPath = pulumi.String(host.CertPath)
 	}
 	if len(host.SSHOptions) > 0 {

@@ -3,6 +3,7 @@ package component
 import (
 	"testing"
 
+	"github.com/pulumi/pulumi/sdk/v3/go/common/resource"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -32,6 +33,8 @@ func TestEveryHostHasAProvider(t *testing.T) {
 	assert.Equal(t, "unix:///run/h1.sock", providers["engine-h1"].Inputs["host"].StringValue())
 	assert.Equal(t, "/certs", providers["engine-h2"].Inputs["certPath"].StringValue())
 	assert.True(t, providers["engine-h3"].Inputs["sshOpts"].HasValue())
+	assert.Equal(t, resource.NewProperty(""), providers["engine-h3"].Inputs["certPath"],
+		"DOCKER_CERT_PATH must not apply to an ssh:// engine")
 
 	want := map[string]string{
 		"rabbit1": "h1", "rabbit1-join": "h1", "rabbit2": "h2", "rabbit2-join": "h2", "rabbit3": "h3",

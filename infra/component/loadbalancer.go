@@ -111,7 +111,6 @@ func (lb *LoadBalancer) newContainer(
 	container.NetworksAdvanced = attachToNetwork(args.network.Name, topology.LoadBalancerHost)
 	container.Healthcheck = listeningHealthcheck(statsPort(cluster))
 	container.Memory = mebibytes(cluster.LoadBalancerMemory())
-	container.MemorySwap = mebibytes(cluster.LoadBalancerMemory())
 	return args.newContainer(ctx, name, container, nil, opts...)
 }
 

@@ -264,7 +264,6 @@ func (s monitoringService) declare(
 		NetworksAdvanced: attachToNetwork(h.network.Name, s.name),
 		Healthcheck:      listeningHealthcheck(s.containerPort),
 		Memory:           mebibytes(s.memory),
-		MemorySwap:       mebibytes(s.memory),
 		CpuShares:        lowCPUShares,
 		Restart:          pulumi.String("unless-stopped"),
 		StopSignal:       pulumi.String("SIGTERM"),

@@ -189,9 +189,7 @@ func (a nodeArgs) baseContainerArgs(cluster *topology.Cluster) *docker.Container
 		Ulimits: docker.ContainerUlimitArray{docker.ContainerUlimitArgs{
 			Name: pulumi.String("nofile"), Soft: pulumi.Int(openFiles), Hard: pulumi.Int(openFiles),
 		}},
-		Memory: mebibytes(cluster.MemoryLimit.Bytes()),
-		// Setting both limits to the same value disables swap. A broker that swaps fails slowly.
-		MemorySwap:   mebibytes(cluster.MemoryLimit.Bytes()),
+		Memory:       mebibytes(cluster.MemoryLimit.Bytes()),
 		Capabilities: serverCapabilities(),
 	}
 }

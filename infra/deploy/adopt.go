@@ -188,7 +188,7 @@ func (st state) ensureProvider(cluster object, host topology.Host) object {
 		provider = child(cluster, providerType, topology.EngineResource(host.Name))
 		// The provider stores settings that are not strings as JSON text.
 		inputs["disableDockerDaemonCheck"] = "true"
-		if host.CertPath != "" {
+		if host.CertPath != "" || strings.HasPrefix(host.Engine, "ssh://") {
 			inputs["certPath"] = host.CertPath
 		}
 		if len(host.SSHOptions) > 0 {

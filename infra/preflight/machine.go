@@ -107,6 +107,9 @@ func machineProblems(
 	report.Architectures = map[string]string{}
 	for i, m := range machines {
 		report.Architectures[m.Host] = m.info.Architecture
+		if !m.info.SwapLimit {
+			report.WithoutSwapLimit = append(report.WithoutSwapLimit, m.Host)
+		}
 		for _, problem := range findings[i].problems {
 			problems = append(problems, m.prefix()+problem)
 		}

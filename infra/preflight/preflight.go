@@ -45,6 +45,8 @@ type Report struct {
 	// Architectures maps the name of each reachable host to the architecture that its engine reports, such as
 	// "x86_64".
 	Architectures map[string]string
+	// WithoutSwapLimit lists the reachable hosts whose engine cannot limit a container's swap.
+	WithoutSwapLimit []string
 }
 
 // notRunMessage returns the message for a check that could not run.

@@ -210,7 +210,7 @@ type portProbe struct {
 const listenScript = `
 script=$1
 shift
-erl -noinput -eval "$script" -extra "$@" >/tmp/listen.log 2>&1 &
+erl ` + topology.SmallVMArgs + ` -noinput -eval "$script" -extra "$@" >/tmp/listen.log 2>&1 &
 for port; do
 	until (: <"/dev/tcp/127.0.0.1/$port") 2>/dev/null; do
 		kill -0 $! 2>/dev/null || { cat /tmp/listen.log; exit 1; }

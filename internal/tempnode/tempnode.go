@@ -56,7 +56,7 @@ func Create(ctx context.Context, docker *engine.Client, o Options) (*Node, error
 	hostConfig.CPUShares = 256 // A cluster node has 1024 shares, so it takes priority.
 	return start(ctx, docker, &container.Config{
 		Image: o.Image, Hostname: o.Name, User: "root",
-		Env: []string{topology.ToolArgsVariable + "=" + topology.NoBusyWaitArgs},
+		Env: []string{topology.ToolArgsVariable + "=" + topology.SmallVMArgs},
 	}, hostConfig)
 }
 

@@ -173,11 +173,17 @@ func TestUpgrade(t *testing.T) {
 // requires.
 func imageWithoutFlags(t *testing.T) string {
 	t.Helper()
+	return derivedImage(t, "ENV RABBITMQ_FEATURE_FLAGS=")
+}
+
+// derivedImage builds an image by applying a Dockerfile instruction to the local RabbitMQ image.
+func derivedImage(t *testing.T, instruction string) string {
+	t.Helper()
 	// The name and the label are unique, because another test may use such an image at the same time.
 	id := strings.ToLower(rand.Text())
-	name := "warren/rabbitmq:test-without-flags-" + id
+	name := "warren/rabbitmq:test-derived-" + id
 	build := exec.CommandContext(t.Context(), "docker", "build", "--quiet", "--tag", name, "-")
-	dockerfile := "FROM " + topology.LocalImage + "\nENV RABBITMQ_FEATURE_FLAGS=\nLABEL test=" + id + "\n"
+	dockerfile := "FROM " + topology.LocalImage + "\n" + instruction + "\nLABEL test=" + id + "\n"
 	build.Stdin = strings.NewReader(dockerfile)
 	output, err := build.CombinedOutput()
 	require.NoError(t, err, string(output))

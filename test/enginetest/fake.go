@@ -3,6 +3,7 @@
 package enginetest
 
 import (
+	"bytes"
 	"archive/tar"
 	"bufio"
 	"cmp"
@@ -61,6 +62,8 @@ type Fake struct {
 	PulumiUsesOtherEngine bool
 	// Memory is the memory of the engine's machine in bytes. The default is 64 GiB.
 	Memory int64
+	// NoSwapLimit makes the engine report that it cannot limit a container's swap.
+	NoSwapLimit bool
 	// DataRoot is the engine's data directory.
 	DataRoot string
 	// MissingImages contains the images that the engine does not have. The value is the error that a pull
@@ -175,10 +178,21 @@ func (f *Fake) dial(context.Context, string, string) (net.Conn, error) {
 		return nil, f.DialError
 	}
 	clientConn, serverConn := net.Pipe()
-	server := &http.Server{Handler: f} //nolint:gosec // Nothing else can connect.
+	server := &http.Server{Handler: http.HandlerFunc(f.serveWholeRequest)} //nolint:gosec // It is private.
 	server.SetKeepAlivesEnabled(false)
 	go server.Serve(&pipeListener{conn: serverConn}) //nolint:errcheck // Serve returns after accepting the pipe.
 	return clientConn, nil
+}
+
+// serveWholeRequest reads the body before it handles a request. After an unread body, the server would sleep
+// before it closes the connection, and so outlive a synctest bubble.
+func (f *Fake) serveWholeRequest(w http.ResponseWriter, r *http.Request) {
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return // The client has gone.
+	}
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	f.ServeHTTP(w, r)
 }
 
 // pipeListener accepts one connection.
@@ -300,8 +314,10 @@ func (f *Fake) recordName(names *[]string) http.HandlerFunc {
 }
 
 func (f *Fake) info(*http.Request) (any, error) {
-	return system.Info{MemTotal: cmp.Or(f.Memory, 64<<30), DockerRootDir: f.DataRoot, Architecture: "x86_64"},
-		nil
+	return system.Info{
+		MemTotal: cmp.Or(f.Memory, 64<<30), SwapLimit: !f.NoSwapLimit,
+		DockerRootDir: f.DataRoot, Architecture: "x86_64",
+	}, nil
 }
 
 // imageOf returns the image name from a request path such as /images/library/rabbitmq:4/json.

@@ -129,7 +129,7 @@ func (c *Cluster) StartNode(name string) {
 		"--memory", "512m", "--restart", "unless-stopped",
 		"--env", topology.ErlangArgsVariable + "=" + topology.NoBusyWaitArgs,
 		"--env", topology.ModulesVariable + "=" + render.ErlangModules(c.Cluster, topology.SelfTest{}),
-		"--env", topology.ToolArgsVariable + "=" + topology.NoBusyWaitArgs}
+		"--env", topology.ToolArgsVariable + "=" + topology.SmallVMArgs}
 	for _, port := range []int{topology.AMQPPort, topology.ManagementPort, topology.PrometheusPort,
 		topology.DistributionPort, topology.AgentPort} {
 		args = append(args, "--publish", fmt.Sprintf("127.0.0.1::%d", port))

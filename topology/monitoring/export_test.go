@@ -97,7 +97,7 @@ func TestGrafanaQueriesTheStacksPrometheus(t *testing.T) {
 	files := GrafanaFiles(s)
 	dataSourceFile := files["/etc/grafana/provisioning/datasources/warren.yaml"]
 	assert.Contains(t, dataSourceFile, "url: https://prometheus:9090")
-	assert.Contains(t, dataSourceFile, "basicAuthPassword: $__file{"+PasswordPath+"}")
+	assert.Contains(t, dataSourceFile, "basicAuthPassword: $GF_SECURITY_ADMIN_PASSWORD\n")
 	assert.Contains(t, dataSourceFile, "tlsCACert: $__file{"+AuthorityPath+"}")
 	dashboardProviderFile := files["/etc/grafana/provisioning/dashboards/warren.yaml"]
 	for _, d := range Dashboards(s) {

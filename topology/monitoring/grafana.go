@@ -83,7 +83,8 @@ const sourceUID = "warren"
 func GrafanaFiles(s Stack) map[string]string {
 	scheme := "http"
 	options := object{"timeInterval": formatDuration(scrapeInterval), "httpMethod": "POST"}
-	secrets := map[string]string{"basicAuthPassword": "$__file{" + PasswordPath + "}"}
+	// The image's entry point sets this variable. With $__file{}, Grafana would expand any $ in the password.
+	secrets := map[string]string{"basicAuthPassword": "$GF_SECURITY_ADMIN_PASSWORD"}
 	if s.TLS {
 		scheme = "https"
 		options["tlsAuthWithCACert"] = true

@@ -27,9 +27,10 @@ func AdvancedConfig(c *topology.Cluster, node topology.Node) string {
 // configure itself.
 func customOnlySettings(c *topology.Cluster) map[string]string {
 	others := maps.Clone(c.AdvancedConfig)
-	// The template always has a section for the application rabbit, and has one for kernel if Warren sets the
+	// The template always has sections for these two applications, and has one for kernel if Warren sets the
 	// tick time. It merges the operator's settings into those sections.
 	delete(others, "rabbit")
+	delete(others, "rabbitmq_management_agent")
 	if detectionOf(c).NetTickTime > 0 {
 		delete(others, "kernel")
 	}
@@ -64,15 +65,10 @@ func ErlangArgs(c *topology.Cluster) string {
 	return strings.Join(append(args, InterNodeArgs(c)...), " ")
 }
 
-// smallVMArgs give an Erlang VM small tables of processes and ports, and one scheduler. A tool runs in its
-// node's container, and counts towards that container's memory limit. These flags save about a third of its
-// memory. Turning off the allocators or their caches would save more, but makes a tool twice as slow.
-const smallVMArgs = "+P 4096 +Q 1024 +S 1:1"
-
 // ToolArgs renders [topology.ToolArgsVariable], which contains the flags for the Erlang virtual machines of
 // RabbitMQ's command-line tools.
 func ToolArgs(c *topology.Cluster) string {
-	return strings.Join(append(InterNodeArgs(c), topology.NoBusyWaitArgs, smallVMArgs), " ")
+	return strings.Join(append(InterNodeArgs(c), topology.SmallVMArgs), " ")
 }
 
 // ErlangModules renders [topology.ModulesVariable], which lists the Erlang modules of Warren that a node

@@ -50,7 +50,7 @@ policies: [{name: orders, pattern: ^orders$, definition: {max-length: 1000, over
 	closeTimeout = 5 * time.Second
 
 	setAppPassword = `warren pulumi config set --secret --path 'warren:userPasswords["app"]' --stack prod`
-	checkDrift     = "warren declare --check"
+	checkDrift     = "warren declare --check --stack prod"
 	wasReplaced    = "would get a password back that was replaced or revoked"
 )
 
@@ -91,11 +91,11 @@ func TestAccessIsTakenAway(t *testing.T) {
 	runDocumented(t, s, "echo second-of-app | ", setAppPassword)
 	runDocumented(t, s, "echo second-of-admin | ",
 		"warren pulumi config set --secret warren:adminPassword --stack prod")
-	runDocumented(t, s, "", "warren up")
+	runDocumented(t, s, "", "warren up --stack prod")
 	requireClosed(t, admin, app)
 	requireOpen(t, narrowed, elsewhere, widened)
 	after := s.Outputs()
-	assert.Contains(t, runDocumented(t, s, "", "warren output users"), "app:second-of-app@")
+	assert.Contains(t, runDocumented(t, s, "", "warren output users --stack prod"), "app:second-of-app@")
 	assert.NoError(t, logIn(t, after.AMQPURL, after))
 
 	t.Log("no old password comes back")
@@ -161,7 +161,7 @@ func TestAStolenStateBecomesWorthless(t *testing.T) {
 	oldPeerSecrets := peerSecrets()
 	oldKey := caKeyLine(t, s)
 
-	const replaceSecrets = "warren up --replace-secrets"
+	const replaceSecrets = "warren up --replace-secrets --stack prod"
 	_, err := s.Shell(replaceSecrets)
 	assert.ErrorContains(t, err, "while nodes are running")
 	assert.ErrorContains(t, err, "warren:adminPassword is set")
@@ -169,7 +169,7 @@ func TestAStolenStateBecomesWorthless(t *testing.T) {
 	s.ChangePassphrase("a new passphrase")
 	runDocumented(t, s, "", "warren pulumi config rm-all warren:{adminPassword,statsPassword,erlangCookie,"+
 		"userPasswords} --stack prod")
-	runDocumented(t, s, "", "warren stop --all --yes")
+	runDocumented(t, s, "", "warren stop --all --yes --stack prod")
 	runDocumented(t, s, "", replaceSecrets)
 	runDocumented(t, s, "", checkDrift)
 	after := s.Outputs()
@@ -196,7 +196,7 @@ func TestAStolenStateBecomesWorthless(t *testing.T) {
 	s.UpExpectingNoChanges()
 
 	t.Log("the new backup restores the new secrets onto a new cluster")
-	runDocumented(t, s, "", "warren backup prod-new.warren --key new.key --change-key")
+	runDocumented(t, s, "", "warren backup prod-new.warren --key new.key --change-key --stack prod")
 	s.Destroy()
 	run(t, s, "warren restore prod-new.warren --key new.key")
 	requireWorthless()

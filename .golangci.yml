@@ -44,6 +44,9 @@ linters:
       # The HTTP transport that Warren passes to rabbit-hole reads and closes every response body.
       - path: ^(internal/rabbitmq|operate/messages)/
         linters: [bodyclose]
+      # Archives use X25519 keys, which every release of the age command and of Warren can read.
+      - text: 'SA1019: filippo.io/age\.\w+X25519'
+        linters: [staticcheck]
       # A line cannot be wrapped if it contains a very long word, such as a URL, or starts a raw string.
       - source: '\S{80}|^\s*("[^"]*"|[^"/])*`'
         linters: [lll]

@@ -12,8 +12,8 @@ import (
 // khepriFlag is the feature flag that is enabled in a cluster that uses Khepri.
 const khepriFlag = "khepri_db"
 
-// readMetadata fills in the state of the metadata store. It needs s.raft and the feature flags. Every member of
-// the cluster is a voter in Khepri, because a joining node copies the store before it boots. The group's
+// readMetadata fills in the state of the metadata store. It needs s.raft and the feature flags. Every member
+// of the cluster is a voter in Khepri, because a joining node copies the store before it boots. The group's
 // leader is left unknown, because the metrics do not name it.
 func (s *scan) readMetadata(ctx context.Context) {
 	s.state.Metadata.Store = s.metadataStore()

@@ -45,7 +45,16 @@ func (o *KeyOptions) identities() ([]age.Identity, error) {
 		return nil,
 			fmt.Errorf("%s is not an age key file: its lines must begin with AGE-SECRET-KEY-1", o.path())
 	}
+	if slices.ContainsFunc(identities, isPostQuantum) {
+		return nil, fmt.Errorf("%s contains a post-quantum key, which Warren does not support: use a key that "+
+			"begins with AGE-SECRET-KEY-1, or name a new file to have one created", o.path())
+	}
 	return identities, nil
+}
+
+func isPostQuantum(identity age.Identity) bool {
+	_, isHybrid := identity.(*age.HybridIdentity)
+	return isHybrid
 }
 
 // givenKey returns the public keys in o.Recipients, or else those of the private keys in the key file. The

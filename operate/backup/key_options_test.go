@@ -74,3 +74,12 @@ func TestAnArchiveForAnotherKeyIsNotOverwritten(t *testing.T) {
 	assert.ErrorContains(t, err, "archive is encrypted to another key")
 	assert.NoFileExists(t, "new")
 }
+
+func TestAPostQuantumKeyIsRefusedInsteadOfIgnored(t *testing.T) {
+	t.Chdir(t.TempDir())
+	identity, err := age.GenerateHybridIdentity()
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile("key", []byte(identity.String()+"\n"), 0o600))
+	_, err = (&KeyOptions{File: "key"}).backupKey(nil, keySetOf(newIdentity(t)), "archive")
+	assert.ErrorContains(t, err, "key contains a post-quantum key")
+}

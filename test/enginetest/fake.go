@@ -3,9 +3,9 @@
 package enginetest
 
 import (
-	"bytes"
 	"archive/tar"
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"

@@ -84,6 +84,11 @@ func (c *Cluster) ChannelMax() int {
 	return int(max(0, c.watermarkBytes()-idleNodeMemory) * channelMemoryShare / channelMemory)
 }
 
+// DefaultPrefetch is the number of unacknowledged messages that a consumer without a prefetch limit can hold.
+// Quorum queues apply it themselves. A classic queue would deliver all its messages, and a memory alarm does
+// not stop deliveries, so about 200,000 of them get a node with 1 GiB killed.
+const DefaultPrefetch = 2000
+
 // watermarkBytes returns the memory high watermark in bytes, or 0 if the nodes have no memory limit.
 func (c *Cluster) watermarkBytes() float64 {
 	return float64(c.MemoryLimit.Bytes()) * c.MemoryHighWatermark

@@ -14,6 +14,7 @@ import (
 	"cmp"
 	"path"
 	"slices"
+	"strings"
 )
 
 // Cluster is the validated description of a stack's cluster, as built by package stackconfig. All rendered
@@ -102,6 +103,15 @@ type Host struct {
 	SSHOptions []string `json:"sshOptions,omitempty"`
 	// DataDirectory overrides Config.DataDirectory on this host.
 	DataDirectory string `json:"dataDirectory,omitempty"`
+}
+
+// UsesSSH reports whether the host's engine is reached through SSH.
+func (h Host) UsesSSH() bool { return strings.HasPrefix(h.Engine, "ssh://") }
+
+// ProviderCertPath returns the certPath for the host's Docker provider, and whether to set it. Without one,
+// the provider takes DOCKER_CERT_PATH, and then uses TLS even for an ssh:// address.
+func (h Host) ProviderCertPath() (path string, isSet bool) {
+	return h.CertPath, h.CertPath != "" || h.UsesSSH()
 }
 
 // InterHostPorts returns the ports of a node's container that must be reachable from the other hosts, and are

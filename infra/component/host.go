@@ -2,7 +2,6 @@ package component
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
@@ -88,16 +87,15 @@ func newProvider(
 ) (*docker.Provider, error) {
 	// The provider pings its engine unless the address is an ssh:// address, and fails if there is no
 	// response. Give it a placeholder ssh:// address that cannot be resolved.
-	if unreachable && !strings.HasPrefix(host.Engine, "ssh://") {
+	if unreachable && !host.UsesSSH() {
 		host = topology.Host{Engine: topology.UnreachableEngine}
 	}
 	// The provider is also started for an unreachable host, where its daemon check would fail.
 	providerArgs := &docker.ProviderArgs{
 		Host: pulumi.String(host.Engine), DisableDockerDaemonCheck: pulumi.Bool(true),
 	}
-	// Without a path, the provider takes DOCKER_CERT_PATH, and then uses TLS even for an ssh:// address.
-	if host.CertPath != "" || strings.HasPrefix(host.Engine, "ssh://") {
-		providerArgs.CertPath = pulumi.String(host.CertPath)
+	if path, isSet := host.ProviderCertPath(); isSet {
+		providerArgs.CertPath = pulumi.String(path)
 	}
 	if len(host.SSHOptions) > 0 {
 		providerArgs.SshOpts = pulumi.ToStringArray(host.SSHOptions)

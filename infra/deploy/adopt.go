@@ -188,8 +188,8 @@ func (st state) ensureProvider(cluster object, host topology.Host) object {
 		provider = child(cluster, providerType, topology.EngineResource(host.Name))
 		// The provider stores settings that are not strings as JSON text.
 		inputs["disableDockerDaemonCheck"] = "true"
-		if host.CertPath != "" || strings.HasPrefix(host.Engine, "ssh://") {
-			inputs["certPath"] = host.CertPath
+		if path, isSet := host.ProviderCertPath(); isSet {
+			inputs["certPath"] = path
 		}
 		if len(host.SSHOptions) > 0 {
 			options, _ := json.Marshal(host.SSHOptions) // Strings can always be marshaled.

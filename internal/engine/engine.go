@@ -29,8 +29,6 @@ type Client struct {
 	Host string
 }
 
-const sshScheme = "ssh://"
-
 // Connect returns a client for a host's engine, without contacting the engine yet. The address can be a
 // Unix socket, a TCP address with or without TLS, or an SSH destination. For SSH, the client runs `ssh`
 // with the user's own configuration, and `docker system dial-stdio` on the host. All clients that
@@ -41,8 +39,9 @@ const sshScheme = "ssh://"
 // without hosts, and host.Engine is the docker:host setting. In that case, TLS certificates are also read
 // from the environment.
 func Connect(host topology.Host) (*Client, error) {
-	if envHost := os.Getenv(client.EnvOverrideHost); host.Engine == "" && strings.HasPrefix(envHost, sshScheme) {
-		host.Engine = envHost // client.FromEnv does not support SSH addresses.
+	fromEnv := topology.Host{Engine: os.Getenv(client.EnvOverrideHost)}
+	if host.Engine == "" && fromEnv.UsesSSH() {
+		host.Engine = fromEnv.Engine // client.FromEnv does not support SSH addresses.
 	}
 	if host.Engine == "" {
 		host.Engine = currentContextAddress()
@@ -63,7 +62,7 @@ func newClient(host topology.Host) (*client.Client, error) {
 	switch {
 	case host.Engine == "":
 		opts = append(opts, client.FromEnv)
-	case strings.HasPrefix(host.Engine, sshScheme):
+	case host.UsesSSH():
 		sshOpts, err := sshClientOptions(host)
 		if err != nil {
 			return nil, err

@@ -74,7 +74,7 @@ func sshClientOptions(host topology.Host) ([]client.Opt, error) {
 // the login. It does not connect to the engine, because that would start the docker command on the host. It
 // does nothing for other engines.
 func LogIn(ctx context.Context, host topology.Host) error {
-	if !strings.HasPrefix(host.Engine, sshScheme) {
+	if !host.UsesSSH() {
 		return nil
 	}
 	destination, err := ssh.ParseURL(host.Engine)

@@ -174,7 +174,7 @@ func TestHalfAliveOutagesAreDiagnosed(t *testing.T) {
 	})
 	t.Run("memory alarm", func(t *testing.T) {
 		ctl(t, node, "set_vm_memory_high_watermark", "absolute", "1000000")
-		follow(t, "memory-alarm", "queues with the most memory", "set_vm_memory")
+		follow(t, "memory-alarm", "the cause is not known", "set_vm_memory")
 	})
 	t.Run("crash loop", func(t *testing.T) {
 		runDockerFixes(t, doctor.Diagnosis{Fix: []string{

@@ -12,7 +12,8 @@ var nodeWarnings = []rule[NodeStatus]{
 	{
 		kind: "node-crashed", isWarning: true,
 		check: func(s *Status, n NodeStatus) string {
-			return reportIf(n.crashes() && n.AMQP, "%s%s", n.describeCrash(), s.topMemory(n))
+			return reportIf(n.crashes() && n.AMQP, "%s%s", n.describeCrash(),
+				reportIf(n.Crash.OutOfMemory, "%s", s.topMemory(n)))
 		},
 		explain: explainCrash,
 	},

@@ -127,7 +127,7 @@ func serviceDiagnosisTests() []diagnosisTest {
 			load(queueLoad{Ready: 3, ReadyBytes: 90, MaxLength: -1, MaxBytes: 100})},
 		{"limit-reached", "leaky (2)", "list_user_limits --user app",
 			rabbit2Refuses("user connection limit (2) is reached")},
-		{"memory-alarm", "ha_queue (2.0 KiB), events", "absolute 850", both(sizes, func(e *examinationFixture) {
+		{"memory-alarm", "queue ha_queue (2.0 KiB)", "absolute 850", both(sizes, func(e *examinationFixture) {
 			n := &e.Status.Nodes[1]
 			n.MemoryAlarm, n.MemoryUsed, n.ContainerMemory = true, 800, 1000
 		})},

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"warren/internal/english"
+	"warren/topology"
 )
 
 func (n NodeStatus) shortOfMemory() bool {
@@ -36,13 +37,24 @@ func largest(title string, amounts map[string]int64, format func(int64) string) 
 
 func formatInt(n int64) string { return strconv.FormatInt(n, 10) }
 
-// topMemory names the queues and users that are the likeliest to use up a node's memory.
+// topMemory names the queues and users that account for a large part of a node's memory. Merely being the
+// largest proves nothing, because the cause may be gone, as it usually is after a restart.
 func (s *Status) topMemory(n NodeStatus) string {
+	const parts = 4
+	inspected := s.service.inspections[n.Name]
 	amounts := map[string]int64{}
-	for _, q := range s.service.inspections[n.Name].Sizes {
-		amounts[QueueName(q.QueueID)] = q.Memory
+	for _, q := range inspected.Sizes {
+		amounts["the queue "+QueueName(q.QueueID)] = q.Memory
 	}
-	return largest("queues with the most memory", amounts, english.Bytes) + s.topUsersOn(n)
+	for _, c := range inspected.Clients {
+		title := fmt.Sprintf("%s and %s of the user %s", english.Plural(int(c.Connections), "connection"),
+			english.Plural(int(c.Channels), "channel"), c.User)
+		amounts[title] = topology.ClientMemory(c.Connections, c.Channels)
+	}
+	threshold := max(n.MemoryUsed, n.MemoryWatermark) / parts
+	maps.DeleteFunc(amounts, func(_ string, bytes int64) bool { return bytes < threshold })
+	return cmp.Or(largest("much of the memory is used by", amounts, english.Bytes),
+		"; the cause is not known, because no queue or user was found to use a quarter of the memory")
 }
 
 // topDisk names the queues and streams that use the most space on a node's disk.

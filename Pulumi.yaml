@@ -142,12 +142,6 @@ config:
     type: string
     description: A directory on each host in which the nodes store their data.
     default: ""
-  connectionMax:
-    type: integer
-    description: >-
-      The maximum number of AMQP connections per node (not enforced on RabbitMQ 3.10). A higher limit
-      requires more open files.
-    default: 5120
   failureDetection:
     type: string
     description: >-

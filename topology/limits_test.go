@@ -45,7 +45,7 @@ func TestLimitsFollowTheMemoryLimit(t *testing.T) {
 
 func TestErlangLimitsLetANodeReachItsOtherLimits(t *testing.T) {
 	c := Cluster{Config: Config{
-		MemoryLimit: "1GiB", MemoryHighWatermark: 0.6, ConnectionMax: DefaultConnectionMax,
+		MemoryLimit: "1GiB", MemoryHighWatermark: 0.6, ConnectionMax: largestDefaultConnectionMax,
 	}}
 	assert.Greater(t, c.ChannelMax(), ChannelsPerConnection*c.ConnectionMax)
 	assert.Equal(t, DefaultErlangPorts, c.ErlangPorts())
@@ -57,4 +57,19 @@ func TestErlangLimitsLetANodeReachItsOtherLimits(t *testing.T) {
 	c.MemoryLimit, c.ConnectionMax = "none", MaxConnections(MaxOpenFiles)
 	assert.Equal(t, MaxOpenFiles, c.ErlangPorts())
 	assert.Greater(t, c.ErlangProcesses(), processesPerConnection*c.ConnectionMax)
+}
+
+func TestTheDefaultConnectionsFitTheBudget(t *testing.T) {
+	for limit, want := range map[Size]int{"512MiB": 1300, "1GiB": 3200, "1536MiB": 4900, "8GiB": 5120} {
+		c := Cluster{Config: Config{MemoryLimit: limit, MemoryHighWatermark: 0.6}}
+		c.ConnectionMax = c.DefaultConnectionMax()
+		require.Equal(t, want, c.ConnectionMax, limit)
+
+		n := int64(c.ConnectionMax)
+		watermark := int64(c.watermarkBytes())
+		assert.Less(t, idleNodeMemory+ClientMemory(n, ChannelsPerConnection*n), watermark, limit)
+		assert.Less(t, watermark+n*nodeSocketMemory, limit.Bytes()*80/100, limit)
+		stalled := balancerProcessMemory + 3*n*(idleProxyMemory+stalledProxyMemory)
+		assert.Less(t, stalled, c.LoadBalancerMemory()*80/100, limit)
+	}
 }

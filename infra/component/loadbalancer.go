@@ -111,6 +111,7 @@ func (lb *LoadBalancer) newContainer(
 	container.NetworksAdvanced = attachToNetwork(args.network.Name, topology.LoadBalancerHost)
 	container.Healthcheck = listeningHealthcheck(statsPort(cluster))
 	container.Memory = mebibytes(cluster.LoadBalancerMemory())
+	container.Sysctls = pulumi.ToStringMap(topology.BalancerSysctls())
 	return args.newContainer(ctx, name, container, nil, opts...)
 }
 

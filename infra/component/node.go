@@ -190,6 +190,7 @@ func (a nodeArgs) baseContainerArgs(cluster *topology.Cluster) *docker.Container
 			Name: pulumi.String("nofile"), Soft: pulumi.Int(openFiles), Hard: pulumi.Int(openFiles),
 		}},
 		Memory:       mebibytes(cluster.MemoryLimit.Bytes()),
+		Sysctls:      pulumi.ToStringMap(cluster.NodeSysctls()),
 		Capabilities: serverCapabilities(),
 	}
 }

@@ -308,7 +308,7 @@ func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []
 		memoryUsers = "a node of " + english.Bytes(perNode)
 	}
 	if slices.Contains(cluster.LoadBalancerHosts, host) {
-		need += cluster.LoadBalancerMemory()
+		need += cluster.IdleLoadBalancerMemory()
 		memoryUsers += " and the load balancer"
 	}
 	if monitor, ok := cluster.MonitorOn(host); ok {

@@ -70,7 +70,7 @@ func TestPreflightChecksEveryHost(t *testing.T) {
 	require.ErrorAs(t, err, &preflightErr)
 	require.Len(t, preflightErr.Problems, 2)
 	assert.Contains(t, preflightErr.Problems[0],
-		"host h1: a node of 1.0 GiB and the load balancer would need 1.5 GiB")
+		"host h1: a node of 1.0 GiB and the load balancer would need 1.4 GiB")
 	assert.Contains(t, preflightErr.Problems[1],
 		"host h3: port 25672 (rabbit3, for its peers) belongs to the container other: stop it, or give the host")
 }

@@ -65,7 +65,7 @@ func TestPreflightReportsAllProblemsAtOnce(t *testing.T) {
 	var preflightErr *Error
 	require.ErrorAs(t, err, &preflightErr)
 	require.Len(t, preflightErr.Problems, 2)
-	assert.ErrorContains(t, err, "3 nodes of 1.0 GiB and the load balancer would need 3.5 GiB of memory, "+
+	assert.ErrorContains(t, err, "3 nodes of 1.0 GiB and the load balancer would need 3.4 GiB of memory, "+
 		"but the machine has only 1.0 GiB")
 	assert.ErrorContains(t, err, "port 5673 (rabbit1, AMQP) belongs to the container other")
 	assert.ErrorContains(t, err, "loadBalancerAmqp: 21000", "the error must show the settings for other ports")

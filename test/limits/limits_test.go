@@ -111,7 +111,7 @@ func TestAChannelLeakOnlyHarmsTheLeakingClient(t *testing.T) {
 			t.Run("every connection can have two channels", func(t *testing.T) {
 				url := containerURL(t, c)
 				// This leaves room for the health checks of the load balancer.
-				for range topology.DefaultConnectionMax - 20 {
+				for range c.Outputs().ConnectionMax - 20 {
 					connect(t, url, topology.ChannelsPerConnection)
 				}
 				logMemory(t, c, c.Nodes()[0])

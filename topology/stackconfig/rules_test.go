@@ -31,7 +31,7 @@ func TestDefaults(t *testing.T) {
 	assert.Equal(t, int64(2_000_000_000), c.DiskFreeLimit.Bytes())
 	assert.Equal(t, int64(1<<30), c.MemoryLimit.Bytes())
 	assert.Equal(t, 60, c.HeartbeatSeconds)
-	assert.Equal(t, 5120, c.ConnectionMax)
+	assert.Equal(t, 3200, c.ConnectionMax)
 	assert.Equal(t, topology.DetectFast, c.FailureDetection)
 	assert.Equal(t, topology.Series{Major: 4, Minor: 3}, c.Series)
 }

@@ -134,10 +134,11 @@ func settings(c *topology.Config) []section {
 			"A directory on each host in which the nodes [store their data](storage.md#put-the-data-on-another-disk).",
 			checkDataDirectory,
 		).withDefaultText("a Docker volume"),
-		define("connectionMax", &c.ConnectionMax, topology.DefaultConnectionMax,
+		define("connectionMax", &c.ConnectionMax, 0,
 			"The maximum number of AMQP connections per node (not enforced on RabbitMQ 3.10). A higher limit "+
 				"requires [more open files](production.md#open-files).",
-			checkConnectionMax),
+			checkConnectionMax,
+		).withDefaultText("[what fits in memory](#limits-that-follow-from-these-settings)"),
 	}}, {"behaviour", []setting{
 		define("failureDetection", &c.FailureDetection, topology.DetectFast,
 			"How quickly failures are detected. Use `relaxed` for [slow networks](outages.md#slow-networks), "+

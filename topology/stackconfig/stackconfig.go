@@ -104,6 +104,7 @@ func derive(c *topology.Cluster) {
 	defaultDiskFreeLimit := max(smallestDefaultDiskFreeLimit,
 		int64(diskPerMemory*float64(c.MemoryLimit.Bytes())))
 	c.DiskFreeLimit = cmp.Or(c.DiskFreeLimit, topology.Size(strconv.FormatInt(defaultDiskFreeLimit, 10)))
+	c.ConnectionMax = cmp.Or(c.ConnectionMax, c.DefaultConnectionMax())
 
 	derivePorts(&c.Ports, c.HasHosts())
 	c.LoadBalancers = cmp.Or(c.LoadBalancers, min(defaultLoadBalancers, len(c.HostNames())))
@@ -180,7 +181,7 @@ func Warnings(c *topology.Cluster) []string {
 			"blocks publishers. Use a lower value", w, maxSafeWatermark)
 	}
 	// The default is exempt, because a small stack has not asked for that many connections.
-	if n := c.ConnectionMax; n > topology.DefaultConnectionMax && c.ChannelMax() > 0 &&
+	if n := c.ConnectionMax; n > c.DefaultConnectionMax() && c.ChannelMax() > 0 &&
 		n*topology.ChannelsPerConnection > c.ChannelMax() {
 		warn("warren:connectionMax is %d, but with a warren:memoryLimit of %s, a node only has memory for %d "+
 			"channels, and for fewer connections. Raise warren:memoryLimit", n, c.MemoryLimit, c.ChannelMax())

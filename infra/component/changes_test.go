@@ -31,7 +31,7 @@ func TestContainersReplacedByAChange(t *testing.T) {
 	}{
 		{"the heartbeat", topology.Config{}, topology.Config{HeartbeatSeconds: 30}, nodes},
 		{"the memory limit", topology.Config{},
-			topology.Config{MemoryLimit: "2GiB"}, append([]string{"haproxy-config"}, nodes...)},
+			topology.Config{MemoryLimit: "2GiB"}, nodes + " haproxy-config"},
 		{"a line of rabbitmq.conf", topology.Config{},
 			topology.Config{RabbitMQConf: "channel_max = 100"}, nodes},
 		{"a comment in rabbitmq.conf", topology.Config{RabbitMQConf: "channel_max = 100"},

@@ -170,3 +170,15 @@ func hostOverTLS(t *testing.T, engine *Client) topology.Host {
 	t.Cleanup(proxy.Close)
 	return topology.Host{Name: "h1", Engine: "tcp://" + proxy.Listener.Addr().String(), CertPath: dir}
 }
+
+// By default, Erlang has at least 65,536 ports, and as many as the open file limit if that is higher.
+func TestThePortProbeStartsASmallErlangVM(t *testing.T) {
+	c, err := Connect(topology.Host{})
+	require.NoError(t, err)
+	defer c.Close()
+	const printLimit = `io:format("~b ports", [erlang:system_info(port_limit)]), halt().`
+	result, err := c.Probe(t.Context(), topology.LocalImage,
+		[]string{"bash", "-c", listenScript, "bash", printLimit, "1"})
+	require.NoError(t, err)
+	assert.Contains(t, result.Output(), "1024 ports")
+}

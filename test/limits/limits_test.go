@@ -33,16 +33,23 @@ func deploy(t *testing.T, series string) *cluster.Cluster {
 // assertUnharmed asserts that no node has been restarted, has raised a memory alarm or has been repaired.
 func assertUnharmed(t *testing.T, c *cluster.Cluster, since time.Time) {
 	t.Helper()
+	assertNoRestarts(t, c)
 	for _, node := range c.Nodes() {
-		container, err := c.Inspect(t.Context(), node.Container)
-		require.NoError(t, err)
-		assert.Zero(t, container.RestartCount, "restarts of %s", node.Name)
 		log, err := c.Logs(t.Context(), node.Container, since, time.Now())
 		require.NoError(t, err)
 		assert.Zero(t, strings.Count(log, "memory resource limit alarm set"), "memory alarms on %s", node.Name)
 		logMemory(t, c, node)
 	}
 	livetest.AssertNoRepairs(t, c)
+}
+
+func assertNoRestarts(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	for _, node := range c.Nodes() {
+		container, err := c.Inspect(t.Context(), node.Container)
+		require.NoError(t, err)
+		assert.Zero(t, container.RestartCount, "restarts of %s", node.Name)
+	}
 }
 
 func logMemory(t *testing.T, c *cluster.Cluster, node topology.NodeOutput) {
@@ -102,31 +109,17 @@ func TestAChannelLeakOnlyHarmsTheLeakingClient(t *testing.T) {
 			awaitNoChannels(t, c)
 			t.Run("on all nodes", func(t *testing.T) { testLeak(t, balancer, queue, 500) })
 			assertUnharmed(t, c, began)
-
-			// RabbitMQ 3.10 does not enforce connectionMax, and needs more memory for each connection.
-			if series == "3.10" {
-				return
-			}
-			awaitNoChannels(t, c)
-			t.Run("every connection can have two channels", func(t *testing.T) {
-				url := containerURL(t, c)
-				// This leaves room for the health checks of the load balancer.
-				for range c.Outputs().ConnectionMax - 20 {
-					connect(t, url, topology.ChannelsPerConnection)
-				}
-				logMemory(t, c, c.Nodes()[0])
-			})
 		})
 	}
 }
 
-// containerURL returns the AMQP URL of the first node's container. Docker's proxy for the published port
-// would run out of file descriptors before the node does.
-func containerURL(t *testing.T, c *cluster.Cluster) string {
+// containerURL returns the AMQP URL of a container's own address. Docker's proxy for a published port would
+// buffer data of its own, and run out of file descriptors before a node does.
+func containerURL(t *testing.T, c *cluster.Cluster, name string) string {
 	t.Helper()
-	container, err := c.Inspect(t.Context(), c.Nodes()[0].Container)
+	container, err := c.Inspect(t.Context(), name)
 	require.NoError(t, err)
-	uri, err := amqp.ParseURI(c.Outputs().AMQPURLs[0])
+	uri, err := amqp.ParseURI(c.Outputs().AsAdministrator().AMQPURLs[0])
 	require.NoError(t, err)
 	for _, network := range container.NetworkSettings.Networks {
 		uri.Host, uri.Port = network.IPAddress.String(), topology.AMQPPort

@@ -10,7 +10,7 @@ import (
 //
 // A node's memory has three parts. RabbitMQ may use everything up to the high watermark. Socket buffers, which
 // RabbitMQ does not count but cgroup v2 does, get the part from there to plannedShare. The rest takes the
-// messages that arrive before an alarm has blocked their publishers.
+// messages that arrive before an alarm has blocked their publishers, or that are on their way to a consumer.
 
 // These are the costs in bytes, measured with RabbitMQ 4.3 and HAProxy 3.2.
 const (
@@ -122,10 +122,25 @@ func (c *Cluster) ChannelMax() int {
 	return int(max(0, c.watermarkBytes()-idleNodeMemory) * channelMemoryShare / channelMemory)
 }
 
-// DefaultPrefetch is the number of unacknowledged messages that a consumer without a prefetch limit can hold.
-// Quorum queues apply it themselves. A classic queue would deliver all its messages, and a memory alarm does
-// not stop deliveries. Each of them costs up to 4 KiB, so about 200,000 get a node with 1 GiB killed.
-const DefaultPrefetch = 2000
+const (
+	// largeMessageMemory is the size in bytes of the messages for which the default prefetch limit is chosen. A
+	// quorum queue reads all the messages that a consumer may hold into memory at once. Even a tiny message
+	// costs 4 KiB until it is acknowledged.
+	largeMessageMemory = 1 << 20
+	// quorumQueuePrefetch is the limit that a quorum queue applies to a consumer that has none.
+	quorumQueuePrefetch = 2000
+)
+
+// DefaultPrefetch returns the number of unacknowledged messages that a consumer without a prefetch limit can
+// hold. A memory alarm does not stop deliveries, so they must fit into the part that the budget leaves free.
+func (c *Cluster) DefaultPrefetch() int {
+	if c.MemoryLimit.Bytes() == 0 {
+		return quorumQueuePrefetch
+	}
+	const step = 50
+	fitting := int((1-plannedShare)*float64(c.MemoryLimit.Bytes())/largeMessageMemory) / step * step
+	return min(max(fitting, step), quorumQueuePrefetch)
+}
 
 // minBalancerMemory is the least memory that a host must have for HAProxy, in bytes.
 const minBalancerMemory = 256 << 20

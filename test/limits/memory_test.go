@@ -47,6 +47,7 @@ func TestOrdinaryClientsKillNoNode(t *testing.T) {
 		{"as many connections as a node admits", "classic", openAllConnections},
 	} {
 		t.Run(tc.name+"/"+tc.queueType, func(t *testing.T) {
+			livetest.WaitHealthy(t, c)
 			other := connect(t, c.Outputs().AsAdministrator().AMQPURLs[0], 1)
 			queue := "load-" + tc.queueType
 			_, err := other.channel.QueueDeclare(queue, true, false, false, false,
@@ -84,7 +85,7 @@ func consumeBacklog(messages, size int) load {
 
 		deliveries, err := connect(t, url, 1).channel.Consume(queue, "", false, false, false, false, nil)
 		require.NoError(t, err)
-		held := min(messages, topology.DefaultPrefetch)
+		const held = 200 // This is the default prefetch limit with 1 GiB.
 		for range held {
 			_, isOpen := <-deliveries
 			require.True(t, isOpen, "the consumer was disconnected")

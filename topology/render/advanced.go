@@ -17,12 +17,12 @@ func AdvancedConfig(c *topology.Cluster, node topology.Node) string {
 		detection
 		// NodeName is the Erlang node name.
 		NodeName string
-		// DefaultPrefetch is [topology.DefaultPrefetch].
+		// DefaultPrefetch is [topology.Cluster.DefaultPrefetch].
 		DefaultPrefetch int
 		// Custom contains all of the operator's settings, by Erlang application. CustomOnly contains the subset
 		// for applications that Warren does not configure itself.
 		Custom, CustomOnly map[string]string
-	}{detectionOf(c), node.NodeName(), topology.DefaultPrefetch, c.AdvancedConfig, customOnlySettings(c)})
+	}{detectionOf(c), node.NodeName(), c.DefaultPrefetch(), c.AdvancedConfig, customOnlySettings(c)})
 }
 
 // customOnlySettings returns the operator's settings for the Erlang applications that Warren does not

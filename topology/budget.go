@@ -21,7 +21,7 @@ const (
 	// channelMemory is the memory that a node needs for an idle channel. A node with a memory limit of 1 GiB was
 	// killed at 33,000 channels.
 	channelMemory = 28 << 10
-	// nodeSocketMemory is what the kernel holds for a node's connection that has stalled.
+	// nodeSocketMemory is what the kernel holds for a node's connection whose publisher is blocked.
 	nodeSocketMemory = 2 * socketBuffer
 
 	// idleProxyMemory is the memory that HAProxy needs for an idle connection: 9 KiB, and table entries of 128
@@ -41,7 +41,8 @@ const (
 const plannedShare = 0.8
 
 const (
-	// socketBuffer is the initial size of a socket's receive buffer, and the limit on its unsent data, in bytes.
+	// socketBuffer is the initial size of a socket's receive buffer, and HAProxy's limit on its unsent
+	// data, in bytes.
 	socketBuffer = 32 << 10
 	// The kernel grows the receive buffer of a connection that is fast or has a long round trip. These are the
 	// bounds of that growth in bytes. The upper one is Linux's traditional default.
@@ -50,24 +51,26 @@ const (
 	fastConnections = 800
 )
 
-// NodeSysctls returns the kernel settings for a node's container.
+// NodeSysctls returns the kernel settings for a node's container. A node may have as much unsent data as it may
+// receive, because a lower limit slows down the replication of large messages.
 func (c *Cluster) NodeSysctls() map[string]string {
-	if c.MemoryLimit.Bytes() == 0 {
-		return socketSysctls(maxReceiveLimit)
+	limit := maxReceiveLimit
+	if c.MemoryLimit.Bytes() > 0 {
+		limit = min(max(int(c.socketMemory()/fastConnections), minReceiveLimit), maxReceiveLimit)
 	}
-	return socketSysctls(min(max(int(c.socketMemory()/fastConnections), minReceiveLimit), maxReceiveLimit))
+	return socketSysctls(limit, limit)
 }
 
 // BalancerSysctls returns the kernel settings for HAProxy's container. Its clients can be far away, and then
 // need large buffers.
-func BalancerSysctls() map[string]string { return socketSysctls(maxReceiveLimit) }
+func BalancerSysctls() map[string]string { return socketSysctls(maxReceiveLimit, socketBuffer) }
 
 // socketSysctls makes sockets start small. By default, every socket that stalls fills megabytes. The buffer
 // settings of RabbitMQ and HAProxy would give all connections the same size, and so slow down the fast ones.
-func socketSysctls(receiveLimit int) map[string]string {
+func socketSysctls(receiveLimit, unsentLimit int) map[string]string {
 	return map[string]string{
 		"net.ipv4.tcp_rmem":          fmt.Sprintf("4096 %d %d", socketBuffer, receiveLimit),
-		"net.ipv4.tcp_notsent_lowat": strconv.Itoa(socketBuffer),
+		"net.ipv4.tcp_notsent_lowat": strconv.Itoa(unsentLimit),
 	}
 }
 

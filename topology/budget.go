@@ -30,7 +30,7 @@ const (
 	idleProxyMemory = 10 << 10
 	// stalledProxyMemory is what a connection that has stalled adds to that: a buffer in HAProxy, the receive
 	// buffer of one socket, which has grown by then, and the unsent data of the other.
-	stalledProxyMemory = 240 << 10
+	stalledProxyMemory = 800 << 10
 	// balancerProcessMemory is the memory for HAProxy's processes. Besides the old workers, there are three: the
 	// master, the current worker, and one more during a reload. Each uses 5 MiB on 2 cores and 13 MiB on 32 cores
 	// (measured with HAProxy 2.6).
@@ -41,33 +41,32 @@ const (
 const plannedShare = 0.8
 
 const (
-	// socketBuffer is the initial size of a socket's receive buffer, and HAProxy's limit on its unsent
-	// data, in bytes.
+	// socketBuffer is the initial size of a socket's receive buffer in bytes.
 	socketBuffer = 32 << 10
+	// unsentLimit limits the bytes in a socket that have not been sent yet. Less slows down large messages.
+	unsentLimit = 128 << 10
 	// The kernel grows the receive buffer of a connection that is fast or has a long round trip. These are the
 	// bounds of that growth in bytes. The upper one is Linux's traditional default.
 	minReceiveLimit, maxReceiveLimit = 256 << 10, 6 << 20
 	// fastConnections is the number of connections whose buffers may have grown fully on one node.
-	fastConnections = 800
+	fastConnections = 200
 )
 
-// NodeSysctls returns the kernel settings for a node's container. A node may have as much unsent data as it may
-// receive, because a lower limit slows down the replication of large messages.
+// NodeSysctls returns the kernel settings for a node's container.
 func (c *Cluster) NodeSysctls() map[string]string {
-	limit := maxReceiveLimit
-	if c.MemoryLimit.Bytes() > 0 {
-		limit = min(max(int(c.socketMemory()/fastConnections), minReceiveLimit), maxReceiveLimit)
+	if c.MemoryLimit.Bytes() == 0 {
+		return socketSysctls(maxReceiveLimit)
 	}
-	return socketSysctls(limit, limit)
+	return socketSysctls(min(max(int(c.socketMemory()/fastConnections), minReceiveLimit), maxReceiveLimit))
 }
 
 // BalancerSysctls returns the kernel settings for HAProxy's container. Its clients can be far away, and then
 // need large buffers.
-func BalancerSysctls() map[string]string { return socketSysctls(maxReceiveLimit, socketBuffer) }
+func BalancerSysctls() map[string]string { return socketSysctls(maxReceiveLimit) }
 
 // socketSysctls makes sockets start small. By default, every socket that stalls fills megabytes. The buffer
 // settings of RabbitMQ and HAProxy would give all connections the same size, and so slow down the fast ones.
-func socketSysctls(receiveLimit, unsentLimit int) map[string]string {
+func socketSysctls(receiveLimit int) map[string]string {
 	return map[string]string{
 		"net.ipv4.tcp_rmem":          fmt.Sprintf("4096 %d %d", socketBuffer, receiveLimit),
 		"net.ipv4.tcp_notsent_lowat": strconv.Itoa(unsentLimit),
@@ -78,6 +77,9 @@ func socketSysctls(receiveLimit, unsentLimit int) map[string]string {
 func (c *Cluster) socketMemory() float64 {
 	return plannedShare*float64(c.MemoryLimit.Bytes()) - c.watermarkBytes()
 }
+
+// freeMemory returns the bytes of a node's memory limit that the budget leaves free for messages in transit.
+func (c *Cluster) freeMemory() float64 { return (1 - plannedShare) * float64(c.MemoryLimit.Bytes()) }
 
 // watermarkBytes returns the memory high watermark in bytes, or 0 if the nodes have no memory limit.
 func (c *Cluster) watermarkBytes() float64 {
@@ -141,8 +143,39 @@ func (c *Cluster) DefaultPrefetch() int {
 		return quorumQueuePrefetch
 	}
 	const step = 50
-	fitting := int((1-plannedShare)*float64(c.MemoryLimit.Bytes())/largeMessageMemory) / step * step
+	fitting := int(c.freeMemory()/largeMessageMemory) / step * step
 	return min(max(fitting, step), quorumQueuePrefetch)
+}
+
+// FlowControl limits the messages that one publisher has on their way to a queue, which an alarm cannot stop.
+// See burst_guard.erl.
+type FlowControl struct {
+	// HighCredit is the limit while the cluster has up to ManyChannels channels, and LowCredit beyond that.
+	HighCredit   int `json:"highCredit"`
+	LowCredit    int `json:"lowCredit"`
+	ManyChannels int `json:"manyChannels"`
+	// Portion is the amount by which the credit is renewed. It must not exceed any node's credit, so it is the
+	// same for every memory limit.
+	Portion int `json:"portion"`
+}
+
+// FlowControl returns limits with which 500 publishers of 4 KiB messages fit into the part of the memory that
+// the budget leaves free.
+func (c *Cluster) FlowControl() FlowControl {
+	const (
+		highCredit = 400 // This is RabbitMQ's default.
+		portion    = 20
+		publishers = 500
+		// Each unit of credit allows a message on the way to a channel, and another on the way to a queue.
+		memoryPerCredit = 10 << 10
+	)
+	f := FlowControl{HighCredit: highCredit, LowCredit: highCredit, Portion: portion}
+	if c.MemoryLimit.Bytes() > 0 {
+		totalCredit := int(c.freeMemory() / memoryPerCredit)
+		f.LowCredit = min(max(totalCredit/publishers, 2*portion), highCredit)
+		f.ManyChannels = totalCredit / highCredit
+	}
+	return f
 }
 
 // minBalancerMemory is the least memory that a host must have for HAProxy, in bytes.

@@ -34,6 +34,8 @@ const (
 	FeatureQuickShutdown Feature = "quick shutdown"
 	// FeatureChannelReserve stops a client that leaks channels before it has used up those of its node.
 	FeatureChannelReserve Feature = "channel reserve"
+	// FeatureBurstGuard lets a memory alarm stop publishers before they have filled a node.
+	FeatureBurstGuard Feature = "burst guard"
 	// FeatureConsumeGuard keeps the Go client from subscribing to a queue without a majority.
 	FeatureConsumeGuard Feature = "consume guard"
 	// FeatureDefaultLimit keeps quorum queues without a dead-letter exchange from dropping messages that fail.
@@ -59,6 +61,7 @@ var consequences = map[Feature]string{
 	FeaturePeerAddresses:  "a name server that does not respond can delay the heartbeats between nodes",
 	FeatureQuickShutdown:  "stopping all nodes can take a minute",
 	FeatureChannelReserve: "a client that leaks channels can keep other clients from opening channels",
+	FeatureBurstGuard:     "a burst of many publishers can get a node killed",
 	FeatureConsumeGuard:   "Go consumers that subscribe during an outage use up deliveries",
 	FeatureDefaultLimit: "a quorum queue can drop a message that fails more than 20 times, and any operator " +
 		"policies named " + DefaultLimitPolicy + " are no longer kept in line with yours",

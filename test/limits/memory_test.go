@@ -32,7 +32,7 @@ type load func(t *testing.T, c *cluster.Cluster, queue string)
 func TestOrdinaryClientsKillNoNode(t *testing.T) {
 	c := deploy(t, "4.3")
 	otherQueue := livetest.DeclareQuorumQueue(t, c).Queue
-	for _, tc := range []struct {
+	for i, tc := range []struct {
 		name, queueType string
 		run             load
 	}{
@@ -40,13 +40,15 @@ func TestOrdinaryClientsKillNoNode(t *testing.T) {
 		{"small messages without a prefetch limit", "quorum", consumeBacklog(600_000, 10)},
 		{"large messages without a prefetch limit", "classic", consumeBacklog(1200, 1_000_000)},
 		{"large messages without a prefetch limit", "quorum", consumeBacklog(1200, 1_000_000)},
-		{"publishers that an alarm has stalled", "classic", stallPublishers},
+		{"a burst after an alarm", "classic", burstAfterAlarm(450, 4<<10)},
+		{"a burst after an alarm", "quorum", burstAfterAlarm(450, 4<<10)},
+		{"a burst of larger messages", "classic", burstAfterAlarm(30, 100_000)},
 		{"as many connections as a node admits", "classic", openAllConnections},
 	} {
 		t.Run(tc.name+"/"+tc.queueType, func(t *testing.T) {
 			livetest.WaitHealthy(t, c)
 			other := connect(t, c.Outputs().AsAdministrator().AMQPURLs[0], 1)
-			queue := "load-" + tc.queueType
+			queue := fmt.Sprint("load-", i)
 			_, err := other.channel.QueueDeclare(queue, true, false, false, false,
 				amqp.Table{"x-queue-type": tc.queueType, "x-queue-leader-locator": "client-local"})
 			require.NoError(t, err)
@@ -95,29 +97,29 @@ func consumeBacklog(messages, size int) load {
 	}
 }
 
-// stallPublishers lets 500 clients of the load balancer publish without confirms until an alarm has stalled
-// them. It deletes their queue before it ends the alarm, because a node cannot yet take their burst. See
-// "One client can still use up a node's memory" in docs/known-issues.md.
-func stallPublishers(t *testing.T, c *cluster.Cluster, queue string) {
-	const publishers, messagesEach = 500, 450
-	first := c.Nodes()[0]
-	eval(t, c, first, "vm_memory_monitor:set_vm_memory_high_watermark({absolute, 1000000}).")
-	url := containerURL(t, c, c.Outputs().LoadBalancer.Container)
-	message := amqp.Publishing{Body: make([]byte, 4<<10)}
-	for range publishers {
-		publisher := connect(t, url, 1)
-		go func() {
-			for range messagesEach {
-				_ = publisher.channel.Publish("", queue, false, false, message) // This fails when the test ends.
-			}
-		}()
-	}
-	require.NoError(t, wait.Sleep(t.Context(), settleTime/2))
-	assertWithinBudget(t, c)
+// burstAfterAlarm lets 500 clients of the load balancer publish without confirms until an alarm has stalled
+// them, and then ends the alarm.
+func burstAfterAlarm(messagesEach, size int) load {
+	return func(t *testing.T, c *cluster.Cluster, queue string) {
+		const publishers = 500
+		first := c.Nodes()[0]
+		eval(t, c, first, "vm_memory_monitor:set_vm_memory_high_watermark({absolute, 1000000}).")
+		url := containerURL(t, c, c.Outputs().LoadBalancer.Container)
+		message := amqp.Publishing{Body: make([]byte, size), DeliveryMode: amqp.Persistent}
+		for range publishers {
+			publisher := connect(t, url, 1)
+			go func() {
+				for range messagesEach {
+					_ = publisher.channel.Publish("", queue, false, false, message) // This fails when the test ends.
+				}
+			}()
+		}
+		require.NoError(t, wait.Sleep(t.Context(), settleTime/2))
+		assertWithinBudget(t, c)
 
-	_, err := c.Run(t.Context(), first.Container, "rabbitmqctl", "delete_queue", queue)
-	require.NoError(t, err)
-	eval(t, c, first, "vm_memory_monitor:set_vm_memory_high_watermark(0.6).")
+		eval(t, c, first, "vm_memory_monitor:set_vm_memory_high_watermark(0.6).")
+		require.NoError(t, wait.Sleep(t.Context(), 2*settleTime))
+	}
 }
 
 func openAllConnections(t *testing.T, c *cluster.Cluster, _ string) {

@@ -52,6 +52,8 @@ var (
 	shutdownSource string
 	//go:embed channel_reserve.erl
 	reserveSource string
+	//go:embed burst_guard.erl
+	burstGuardSource string
 	//go:embed consume_guard.erl
 	consumeGuardSource string
 	//go:embed default_limit.erl
@@ -162,6 +164,7 @@ func residentModules() map[string]module {
 		topology.ModuleQuietLogins:    {topology.ModuleQuietLogins, quietLoginsSource},
 		topology.ModuleQuickShutdown:  {topology.ModuleQuickShutdown, shutdownSource},
 		topology.ModuleChannelReserve: {topology.ModuleChannelReserve, reserveSource},
+		topology.ModuleBurstGuard:     {topology.ModuleBurstGuard, burstGuardSource},
 		topology.ModuleConsumeGuard:   {topology.ModuleConsumeGuard, consumeGuardSource},
 		topology.ModuleDefaultLimit:   {topology.ModuleDefaultLimit, defaultLimitSource},
 		topology.ModuleLetterTracker:  {topology.ModuleLetterTracker, letterTrackerSource},

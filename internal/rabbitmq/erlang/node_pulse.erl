@@ -6,8 +6,7 @@
 %% The module also exports node-level metrics for values that RabbitMQ only reports per queue: the number of
 %% Raft elections and the number of stopped replicas.
 %%
-%% Finally, it maintains two settings that RabbitMQ's configuration cannot hold: the tick time, from which the
-%% agent derives its timeout, and how quickly a memory alarm is raised.
+%% Finally, it keeps the node at its configured tick time, from which the agent derives its timeout.
 %%
 %% Each node starts this module after booting, unless the module has failed the self-test. Without pulses,
 %% the agent reports the node to the load balancers as ready.
@@ -20,8 +19,6 @@
 
 %% The time between two pulses, in milliseconds.
 -define(INTERVAL, 200).
-%% The time between two checks of the node's memory, in milliseconds.
--define(MEMORY_INTERVAL, 50).
 -define(LOOPBACK, {127, 0, 0, 1}).
 %% The Raft systems that RabbitMQ starts. Each has a write-ahead log and a supervisor for its servers.
 -define(SYSTEMS, [coordination, quorum_queues]).
@@ -67,7 +64,6 @@ standing() ->
     %% Register the collector every time, because the registry is lost whenever RabbitMQ stops.
     try_to(fun() -> prometheus_registry:register_collector(?MODULE) end),
     try_to(fun restore_tick_time/0),
-    try_to(fun hasten_memory_alarm/0),
     {standing, try_to(fun() -> rabbit_nodes:all() end),
      try_to(fun() -> rabbit_maintenance:is_being_drained_local_read(node()) end)}.
 
@@ -79,17 +75,6 @@ restore_tick_time() ->
 
 -spec tick_time() -> pos_integer().
 tick_time() -> application:get_env(kernel, net_ticktime, 60).
-
-%% RabbitMQ checks its memory once a second, and an alarm then waits for the CPU behind every busy connection. By
-%% then, publishers can have sent more than fits between the watermark and the container's limit. The two processes
-%% lose these settings whenever RabbitMQ restarts.
--spec hasten_memory_alarm() -> term().
-hasten_memory_alarm() ->
-    Hasten = fun(State) -> process_flag(priority, high), State end,
-    process_info(whereis(vm_memory_monitor), priority) =:= {priority, high} orelse begin
-        ok = vm_memory_monitor:set_check_interval(?MEMORY_INTERVAL),
-        [sys:replace_state(Name, Hasten) || Name <- [rabbit_alarm, vm_memory_monitor]]
-    end.
 
 %% learn stores the result of a query. A value that could not be determined keeps its previous value.
 learn({standing, Members, Draining}, S) ->
@@ -195,8 +180,6 @@ self_test(_) ->
     true = runs(),
     {standing, [Self], false} = standing(),
     true = prometheus_registry:collector_registeredp(?MODULE),
-    ?MEMORY_INTERVAL = vm_memory_monitor:get_check_interval(),
-    {priority, high} = process_info(whereis(rabbit_alarm), priority),
     #{names := #{wal := _, server_sup := _}} = ra_system:fetch(quorum_queues),
     [] = stopped_raft_systems(),
     <<"none">> = majority(#{members => [Self, absent@nowhere]}),

@@ -43,6 +43,7 @@ func testedModules() []testedModule {
 		{resident[topology.ModuleQuickShutdown], []topology.Feature{topology.FeatureQuickShutdown}},
 		{processModule(), []topology.Feature{topology.FeatureChannelReserve, topology.FeatureConsumeGuard}},
 		{resident[topology.ModuleChannelReserve], []topology.Feature{topology.FeatureChannelReserve}},
+		{resident[topology.ModuleBurstGuard], []topology.Feature{topology.FeatureBurstGuard}},
 		{resident[topology.ModuleConsumeGuard], []topology.Feature{topology.FeatureConsumeGuard}},
 		{resident[topology.ModuleDefaultLimit], []topology.Feature{topology.FeatureDefaultLimit}},
 		{resident[topology.ModuleLetterTracker], []topology.Feature{topology.FeatureLetterTracker}},

@@ -30,7 +30,7 @@ const (
 	idleProxyMemory = 10 << 10
 	// stalledProxyMemory is what a connection that has stalled adds to that: a buffer in HAProxy, the receive
 	// buffer of one socket, which has grown by then, and the unsent data of the other.
-	stalledProxyMemory = 800 << 10
+	stalledProxyMemory = 900 << 10
 	// balancerProcessMemory is the memory for HAProxy's processes. Besides the old workers, there are three: the
 	// master, the current worker, and one more during a reload. Each uses 5 MiB on 2 cores and 13 MiB on 32 cores
 	// (measured with HAProxy 2.6).
@@ -44,7 +44,7 @@ const (
 	// socketBuffer is the initial size of a socket's receive buffer in bytes.
 	socketBuffer = 32 << 10
 	// unsentLimit limits the bytes in a socket that have not been sent yet. Less slows down large messages.
-	unsentLimit = 128 << 10
+	unsentLimit = 256 << 10
 	// The kernel grows the receive buffer of a connection that is fast or has a long round trip. These are the
 	// bounds of that growth in bytes. The upper one is Linux's traditional default.
 	minReceiveLimit, maxReceiveLimit = 256 << 10, 6 << 20

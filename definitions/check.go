@@ -2,6 +2,7 @@ package definitions
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -26,6 +27,7 @@ func (p *parser) check() {
 			p.checkVHostReference(e)
 		}
 		p.checkKind(e)
+		p.checkQuotedNumbers(e)
 	}
 }
 
@@ -55,6 +57,25 @@ func (p *parser) checkKind(e entry) {
 		if e.hasPassword() {
 			p.addProblem(e.positionOf("value"), e.String(), "contains a URI with a password",
 				"replace the password with ${NAME}, and set the environment variable NAME when you run `warren up`")
+		}
+	}
+}
+
+// numericKey matches the keys of policies, and the known queue arguments, whose values are numbers.
+var numericKey = regexp.MustCompile(`(ttl|expires|length|bytes|limit|priority|timeout|size)$`)
+
+// checkQuotedNumbers reports values such as "5" where RabbitMQ wants 5, which it would reject in Erlang's terms.
+func (p *parser) checkQuotedNumbers(e entry) {
+	for _, field := range []string{"definition", "arguments"} {
+		for key, m := range e.members[field].object {
+			_, isKnown := queueArguments[key]
+			isSetting := e.Kind == Policy || e.Kind == OperatorPolicy || e.Kind == Queue && isKnown
+			text, _ := m.data.(string)
+			_, isQuotedNumber := ParseScalar(text).(int64)
+			if isSetting && isQuotedNumber && numericKey.MatchString(key) {
+				p.addProblem(m.position, e.String(), fmt.Sprintf("has the text %q for %s", text, key),
+					"remove the quotes, because it must be a number")
+			}
 		}
 	}
 }

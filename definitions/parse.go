@@ -137,10 +137,13 @@ func (p *parser) addProblem(position Position, subject, problem, remedy string) 
 
 // parseDocument parses one file. The result has no keys if the file is empty or invalid.
 func (p *parser) parseDocument(source Source) (root value) {
+	if !p.accepts(source, excessOfText(source.Text)) {
+		return root
+	}
 	text := bytes.TrimPrefix(source.Text, []byte("\ufeff"))
 	// JSON is parsed separately, because not all JSON is valid YAML.
 	if json.Valid(text) {
-		return p.parseRoot(source, jsonNode(text))
+		return p.parseRoot(source, jsonNode(text), true)
 	}
 	var document, extra yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
@@ -163,11 +166,14 @@ func (p *parser) parseDocument(source Source) (root value) {
 		p.addProblem(Position{File: source.Name, Line: line}, "the file", "contains a second YAML document",
 			"remove the `---` line that starts it")
 	}
-	return p.parseRoot(source, document.Content[0])
+	return p.parseRoot(source, document.Content[0], false)
 }
 
-func (p *parser) parseRoot(source Source, node *yaml.Node) value {
-	root := yamlReader{p, source.Name, new(int)}.readValue(node, 0)
+func (p *parser) parseRoot(source Source, node *yaml.Node, isJSON bool) value {
+	if !p.accepts(source, new(expansion).add(node, 0)) {
+		return value{}
+	}
+	root := yamlReader{p, source.Name, isJSON}.readValue(node)
 	if root.object == nil && (root.data != nil || p.lenient) {
 		p.addProblem(root.position, "the file", "is not a map",
 			"use sections such as `queues:`, each containing a list")

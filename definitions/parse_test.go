@@ -90,7 +90,7 @@ func TestProblemsAreReportedWithLineNumbers(t *testing.T) {
 				"[amqp://u:secret@north, 'amqp://u:${NORTH}@north']",
 			want: []string{"app.yaml:4: parameter federation-upstream u in vhost / contains a URI with a password"}},
 		"recursive alias": {file: "queues: &q\n  - [*q, *q]",
-			want: []string{"app.yaml:2: the value is nested too deeply", "app.yaml:2: an entry"}},
+			want: []string{"app.yaml:2: the file is nested more than 64 levels deep"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := definitions.Parse(target, definitions.Source{Name: "app.yaml", Text: []byte(test.file)})

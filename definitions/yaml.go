@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -26,19 +27,12 @@ type member struct {
 	value
 }
 
-// maxDepth limits the nesting of values, and maxValues limits their number in one file. Without these
-// limits, a recursive alias would expand forever, and aliases of aliases would expand exponentially.
-const (
-	maxDepth  = 64
-	maxValues = 10_000_000
-)
-
 // yamlReader converts the YAML nodes of one file to values.
 type yamlReader struct {
 	*parser
 	file string
-	// valueCount is the number of values that have been read from the file so far.
-	valueCount *int
+	// isJSON is true if the nodes come from JSON, in which a number is never a mistyped string.
+	isJSON bool
 }
 
 func (r yamlReader) positionOf(node *yaml.Node) Position {
@@ -46,28 +40,16 @@ func (r yamlReader) positionOf(node *yaml.Node) Position {
 }
 
 // readValue converts a node and all of its children.
-func (r yamlReader) readValue(node *yaml.Node, depth int) value {
+func (r yamlReader) readValue(node *yaml.Node) value {
 	v := value{position: r.positionOf(node)}
-	*r.valueCount++
-	if depth > maxDepth || *r.valueCount > maxValues {
-		// Report only the first value that exceeds a limit. Raising the count makes all later calls skip the
-		// report.
-		const firstExcessValue = maxValues + 1
-		if *r.valueCount <= firstExcessValue {
-			*r.valueCount = firstExcessValue
-			r.addProblem(v.position, "the value", "is nested too deeply, or expands to too many values",
-				"remove any aliases that refer to themselves or to other aliases")
-		}
-		return v
-	}
 	switch node.Kind {
 	case yaml.AliasNode:
-		aliased := r.readValue(node.Alias, depth+1)
+		aliased := r.readValue(node.Alias)
 		aliased.position = v.position
 		return aliased
 	case yaml.MappingNode:
 		v.object = map[string]member{}
-		r.readMembers(v.object, node, depth)
+		r.readMembers(v.object, node)
 		data := map[string]any{}
 		for key, m := range v.object {
 			data[key] = m.data
@@ -76,7 +58,7 @@ func (r yamlReader) readValue(node *yaml.Node, depth int) value {
 	case yaml.SequenceNode:
 		data := []any{}
 		for _, element := range node.Content {
-			item := r.readValue(element, depth+1)
+			item := r.readValue(element)
 			v.list = append(v.list, item)
 			data = append(data, item.data)
 		}
@@ -89,7 +71,7 @@ func (r yamlReader) readValue(node *yaml.Node, depth int) value {
 
 // readMembers adds the keys of a mapping to object. The mapping's own keys take precedence over merged (<<)
 // keys.
-func (r yamlReader) readMembers(object map[string]member, node *yaml.Node, depth int) {
+func (r yamlReader) readMembers(object map[string]member, node *yaml.Node) {
 	var merged []*yaml.Node
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		key := node.Content[i]
@@ -104,10 +86,10 @@ func (r yamlReader) readMembers(object map[string]member, node *yaml.Node, depth
 				"the first value was kept")
 			continue
 		}
-		object[key.Value] = member{position: r.positionOf(key), value: r.readValue(content, depth+1)}
+		object[key.Value] = member{position: r.positionOf(key), value: r.readValue(content)}
 	}
 	for _, content := range merged {
-		v := r.readValue(content, depth+1)
+		v := r.readValue(content)
 		// The value of a merge key is either one map, v, or a list of maps, v.list. Only one of the two has
 		// members.
 		for _, source := range append(v.list, v) {
@@ -134,7 +116,22 @@ func (r yamlReader) readScalar(node *yaml.Node) any {
 		r.addProblem(r.positionOf(node), "the value "+strconv.Quote(node.Value), "cannot be read", err.Error())
 		return nil
 	}
-	return NormalizeNumber(data)
+	data = NormalizeNumber(data)
+	if !r.isJSON && node.Style&yaml.TaggedStyle == 0 && changesWhenRead(node.Value, data) {
+		r.addProblem(r.positionOf(node), "the value "+node.Value, "would become the number "+Canonical(data),
+			"put it in quotes if it is text, or else write "+Canonical(data))
+	}
+	return data
+}
+
+// changesWhenRead reports whether YAML has read text such as 01234, 1.10 or 12e3 as a number that is written
+// differently. Underscores between digits are only there to be read.
+func changesWhenRead(text string, data any) bool {
+	if _, isBool := data.(bool); isBool {
+		return false
+	}
+	text = strings.ReplaceAll(text, "_", "")
+	return text != Canonical(data) && text != fmt.Sprint(data)
 }
 
 // jsonNode converts valid JSON to YAML nodes with line numbers.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 
@@ -28,12 +27,12 @@ func readApplication(state *live.State, files []string) (*definitions.Applicatio
 	return definitions.Parse(target, sources...)
 }
 
-// readFile reads a file, or standard input for "-".
+// readFile reads a definitions file, or standard input for "-".
 func readFile(name string) ([]byte, error) {
 	if name == "-" {
-		return io.ReadAll(os.Stdin)
+		return definitions.ReadAll(os.Stdin)
 	}
-	return os.ReadFile(name)
+	return definitions.ReadFile(name)
 }
 
 // shortestPath returns the path of file relative to the working directory, unless that would be longer.

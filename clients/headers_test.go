@@ -196,7 +196,7 @@ func TestInvalidMessages(t *testing.T) {
 		"name in an array":     withHeader([]any{amqp.Table{long: 1}}),
 		"function":             withHeader(func() {}),
 		"struct in an array":   withHeader([]any{struct{}{}}),
-		"typed slice":          withHeader([]string{"a"}),
+		"map with number keys": withHeader(map[int]string{1: "a"}),
 		"not a number":         withHeader(math.NaN()),
 		"infinite":             withHeader(float32(math.Inf(1))),
 		"integer too large":    withHeader(uint64(math.MaxUint64)),
@@ -261,4 +261,18 @@ func TestHeadersAreCopied(t *testing.T) {
 	for _, c := range confirmations {
 		require.NoError(t, c.Wait(testContext(t, 5*time.Second)))
 	}
+}
+
+func TestOrdinarySlicesAndMapsAreHeaderValues(t *testing.T) {
+	type blob []byte
+	table, size, err := normalizeTable(map[string]any{
+		"tags": []string{"a", "b"}, "counts": map[string][]int{"x": {1}}, "blob": blob{7},
+	})
+	require.NoError(t, err)
+	want, wantSize, err := normalizeTable(map[string]any{
+		"tags": []any{"a", "b"}, "counts": map[string]any{"x": []any{1}}, "blob": []byte{7},
+	})
+	require.NoError(t, err)
+	require.Equal(t, want, table)
+	require.Equal(t, wantSize, size)
 }

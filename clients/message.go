@@ -51,9 +51,9 @@ type Message struct {
 	// the current time.
 	Timestamp time.Time
 	// Headers contains application-defined properties. A value can be nil, a bool, a string, a []byte, an
-	// integer, a finite floating-point number, a time.Time (whole seconds), an amqp091.Decimal, or a map or
-	// []any of these types. Values are received with the same type, except that int, uint and uint64 become
-	// int64, and maps become amqp091.Table.
+	// integer, a finite floating-point number, a time.Time (whole seconds), an amqp091.Decimal, or a slice or
+	// a map with string keys of these types. Values are received with the same type, except that int, uint and
+	// uint64 become int64, slices become []any, and maps become amqp091.Table.
 	//
 	// Streams drop map and []any values, and deliver a []byte that contains text as a string. A Decimal sent
 	// to a stream causes the broker to close the connection (observed on RabbitMQ 4.3).

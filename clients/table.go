@@ -120,7 +120,29 @@ func normalizeField(value any, depth int) (any, int, error) {
 	case []any:
 		return withTypeTag(normalizeArray(v, depth+1))
 	default:
-		return nil, 0, fmt.Errorf("type %T cannot be encoded in AMQP 0-9-1", value)
+		return normalizeCollection(reflect.ValueOf(value), depth)
+	}
+}
+
+// normalizeCollection is normalizeField for other slices, and for other maps with string keys.
+func normalizeCollection(v reflect.Value, depth int) (any, int, error) {
+	switch {
+	case v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8:
+		return normalizeField(v.Bytes(), depth)
+	case v.Kind() == reflect.Slice:
+		values := make([]any, v.Len())
+		for i := range values {
+			values[i] = v.Index(i).Interface()
+		}
+		return normalizeField(values, depth)
+	case v.Kind() == reflect.Map && v.Type().Key().Kind() == reflect.String:
+		table := make(map[string]any, v.Len())
+		for key, value := range v.Seq2() {
+			table[key.String()] = value.Interface()
+		}
+		return normalizeField(table, depth)
+	default:
+		return nil, 0, fmt.Errorf("type %s cannot be encoded in AMQP 0-9-1", v.Type())
 	}
 }
 

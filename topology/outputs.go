@@ -120,6 +120,9 @@ const (
 // sixth of the total time.
 const AddressesVariable = "WARREN_ADDRESSES"
 
+// ChangesVariable is like [AddressesVariable], for the complete list of changes to the definitions.
+const ChangesVariable = "WARREN_CHANGES"
+
 // HasTLS reports whether the URLs and ports refer to TLS listeners.
 func (o Outputs) HasTLS() bool { return strings.HasPrefix(o.ManagementURL, "https:") }
 

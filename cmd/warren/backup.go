@@ -117,7 +117,7 @@ instead, the command needs the running cluster, and checks that cluster's newest
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("keep") && (flags.keep <= 0 || flags.check) {
-				return errors.New("--keep needs a positive number, and cannot be combined with --check")
+				return usageErrorf("--keep needs a positive number, and cannot be combined with --check")
 			}
 			if flags.check {
 				return opts.checkBackup(cmd, args[0], flags)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"warren/clients"
 	"warren/internal/terminal"
 	"warren/internal/wait"
+	"warren/operate/cluster"
 )
 
 // consumeFlags contains the flags of `warren consume`, and implements the command.
@@ -82,13 +84,18 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 		return err
 	}
 
+	connection := []clients.Option{
+		clients.WithConnectionName("warren consume"), clients.WithLogger(connectionLogger(errOut)),
+		clients.WithTLSConfig(clientTLS),
+	}
 	if c.queue == testQueue {
 		fmt.Fprintf(errOut, "Consuming test messages from %s. To use another queue, add --queue.\n", testQueue)
-		err := declareTestQueue(ctx, urls, clients.WithConnectionName("warren consume"),
-			clients.WithLogger(connectionLogger(errOut)), clients.WithTLSConfig(clientTLS))
-		if err != nil {
-			return err
-		}
+		err = declareTestQueue(ctx, urls, connection...)
+	} else {
+		err = checkQueueExists(ctx, urls, c.queue, connection...)
+	}
+	if err != nil {
+		return err
 	}
 
 	ctx, stop := context.WithCancel(ctx)
@@ -119,6 +126,24 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 		return runErr
 	}
 	return printErr
+}
+
+// checkQueueExists fails if the queue is missing, because a consumer would wait for it to be declared. The
+// consumer reports any other problem itself, and waits until it is over.
+func checkQueueExists(ctx context.Context, urls []string, queue string, options ...clients.Option) error {
+	client, err := clients.NewClient(urls, options...)
+	if err != nil {
+		return err
+	}
+	defer client.Close(context.WithoutCancel(ctx))
+	err = wait.WithTimeout(ctx, cluster.RequestTimeout, func(ctx context.Context) error {
+		_, err := client.InspectQueue(ctx, queue)
+		return err
+	})
+	if errors.Is(err, clients.ErrQueueNotFound) {
+		return fmt.Errorf("%w. If the queue is in another virtual host, add --vhost", err)
+	}
+	return nil
 }
 
 // handler returns the message handler that the flags describe. It calls stop after --count messages.

@@ -159,7 +159,7 @@ they have been purged, deleted or resent since.`,
 		Args: cobra.ExactArgs(1),
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, args []string) error {
 			if cmd.Flags().Changed("vhost") && loader.Queue.Name == "" {
-				return errors.New("--vhost needs --queue")
+				return usageErrorf("--vhost needs --queue")
 			}
 			loader.Broker = messages.OnCluster(c)
 			defer loader.Broker.Close()
@@ -230,7 +230,7 @@ func (f deadLetterFlags) buildSelection() (deadletters.Selection, error) {
 	}
 	if s.Reason != "" && !slices.Contains(messages.DeathReasons, s.Reason) {
 		problems = append(problems,
-			fmt.Errorf("--reason %s: must be one of %s", s.Reason, strings.Join(messages.DeathReasons, ", ")))
+			usageErrorf("--reason %s: must be one of %s", s.Reason, strings.Join(messages.DeathReasons, ", ")))
 	}
 	if f.olderThan > 0 {
 		s.Before = time.Now().Add(-f.olderThan)

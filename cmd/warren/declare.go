@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -12,6 +13,7 @@ import (
 	"warren/definitions/live"
 	"warren/infra/deploy"
 	"warren/internal/observe"
+	"warren/internal/progress"
 	"warren/internal/terminal"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -83,7 +85,8 @@ set a length limit that drops messages, or break a dead-letter or alternate rout
 }
 
 func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareFlags, files []string) error {
-	if len(files) == 0 {
+	hasOwnFiles := len(files) > 0
+	if !hasOwnFiles {
 		files = o.stackFiles(c.Outputs())
 	}
 	state, err := live.Read(cmd.Context(), c)
@@ -106,9 +109,15 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 	}
 	applyOptions := live.Options{
 		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers, AcceptLoss: flags.acceptLoss,
-		Validator: newValidator(cmd, c), Files: files,
+		Validator: newValidator(cmd, c), Files: files, Progress: progress.To(cmd.ErrOrStderr()),
 	}
 	if flags.check {
+		// The items of the stack's other files are no drift.
+		if hasOwnFiles && !applyOptions.IsWholeStack(c.Outputs()) {
+			plan.Changes = slices.DeleteFunc(plan.Changes, func(change definitions.Change) bool {
+				return change.Verb == definitions.Remove
+			})
+		}
 		driftErr := o.reportDrift(cmd.OutOrStdout(), plan, state.Overrides(desired))
 		if err := state.Check(cmd.Context(), desired, plan, applyOptions); err != nil {
 			return fmt.Errorf("the cluster differs from the definitions files, which cannot be applied:\n%w", err)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"os/exec"
@@ -13,38 +12,12 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"warren/infra/deploy"
 	"warren/infra/program"
 	"warren/internal/project"
 	"warren/internal/terminal"
 )
-
-func newPreview(opts *options) *cobra.Command {
-	var flags deploy.Options
-	cmd := opts.stackCommand(&flags, &cobra.Command{
-		Use:   "preview [flags] [-- PULUMI_FLAG...]",
-		Short: "Show the changes that \"warren up\" would make",
-		Long: `Show the changes that "warren up" would make to the cluster, or the reason why it would refuse to
-make them. The command fetches the stack's images, but does not change the cluster. With --upgrade,
---prune, --lost or --accept-loss, it only shows what "warren up" would do with the same flag.
-
-Arguments after "--" are passed to Pulumi.`,
-		Example: `  # Preview the next deployment
-  warren preview --stack prod
-
-  # Include Pulumi's detailed diff
-  warren preview --stack prod -- --diff`,
-	}, func(cmd *cobra.Command, s *deploy.Stack) error {
-		if err := s.EnsureImages(cmd.Context()); err != nil {
-			return err
-		}
-		return s.Preview(cmd.Context())
-	})
-	addDeploymentFlags(cmd, &flags)
-	return cmd
-}
 
 func newUp(opts *options) *cobra.Command {
 	var flags deploy.Options
@@ -225,12 +198,13 @@ func (o *options) announceStack(cmd *cobra.Command) {
 // mistake such as `warren down prod` would act on the default stack.
 func (o *options) checkStackSelection(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
-		return fmt.Errorf("%s does not accept the argument %s: select a stack with --stack", cmd.Name(), args[0])
+		return usageErrorf("%s does not accept the argument %s: select a stack with --stack", cmd.Name(), args[0])
 	}
-	// These flags are global, but do not apply to commands that deploy or delete a whole Pulumi stack.
+	// These flags are global, but do not apply to commands that act on a whole Pulumi stack. Only the preview has
+	// a result to print as JSON.
 	for _, flag := range []string{"outputs", "json", "cluster"} {
-		if cmd.Flags().Changed(flag) {
-			return fmt.Errorf("%s does not accept --%s", cmd.Name(), flag)
+		if cmd.Flags().Changed(flag) && (flag != "json" || cmd.Name() != "preview") {
+			return usageErrorf("%s does not accept --%s", cmd.Name(), flag)
 		}
 	}
 	if name := os.Getenv("STACK"); name != "" && name != o.stack && !cmd.Flags().Changed("stack") {
@@ -284,9 +258,7 @@ passed to Pulumi unchanged.`,
 
 // stackInPulumiArgs returns the stack that the arguments of a Pulumi command name, or else defaultStack.
 func stackInPulumiArgs(args []string, defaultStack string) string {
-	flags := pflag.NewFlagSet("pulumi", pflag.ContinueOnError)
-	flags.ParseErrorsAllowlist.UnknownFlags = true
-	flags.SetOutput(io.Discard)
+	flags := lenientFlagSet()
 	stack := flags.StringP("stack", "s", defaultStack, "")
 	_ = flags.Parse(args) // Pulumi reports invalid arguments.
 	return *stack

@@ -1,10 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
+	"net/url"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -23,7 +24,7 @@ func checkPositive[T number](flag string, value T) error {
 	if value > 0 {
 		return nil
 	}
-	return fmt.Errorf("--%s %v: must be greater than 0", flag, value)
+	return usageErrorf("--%s %v: must be greater than 0", flag, value)
 }
 
 // checkNotNegative returns an error if the value of a flag is less than 0.
@@ -31,7 +32,7 @@ func checkNotNegative[T number](flag string, value T) error {
 	if value >= 0 {
 		return nil
 	}
-	return fmt.Errorf("--%s %v: must be at least 0", flag, value)
+	return usageErrorf("--%s %v: must be at least 0", flag, value)
 }
 
 // completeStacks suggests the stacks that have a Pulumi.<name>.yaml in the working directory.
@@ -70,13 +71,18 @@ type endpointFlags struct {
 	urls []string
 	// direct connects to the nodes instead of the load balancers.
 	direct bool
+	// vhost is the virtual host to use with the stack's URLs, or empty for the default.
+	vhost string
 }
 
 func (f *endpointFlags) register(flags *pflag.FlagSet) {
 	flags.StringArrayVar(&f.urls, "url", nil,
 		"connect to this `AMQP-URL` instead of the stack's load balancers (can be repeated)")
 	flags.BoolVar(&f.direct, "direct", false, "connect directly to the nodes, bypassing the load balancer")
+	flags.StringVar(&f.vhost, "vhost", "", "`NAME` of the virtual host (default: /)")
 }
+
+func (f *endpointFlags) virtualHost() string { return cmp.Or(f.vhost, topology.DefaultVirtualHost) }
 
 // resolve returns the AMQP URLs to connect to. They contain passwords, so never print them.
 //
@@ -86,7 +92,10 @@ func (f *endpointFlags) register(flags *pflag.FlagSet) {
 func (f *endpointFlags) resolve(ctx context.Context, opts *options) ([]string, *topology.Outputs, error) {
 	if len(f.urls) > 0 {
 		if f.direct {
-			return nil, nil, errors.New("--url and --direct cannot be used together")
+			return nil, nil, usageErrorf("--url and --direct cannot be used together")
+		}
+		if f.vhost != "" {
+			return nil, nil, usageErrorf("--url and --vhost cannot be used together: put the virtual host in the URL")
 		}
 		return f.urls, nil, nil
 	}
@@ -95,10 +104,20 @@ func (f *endpointFlags) resolve(ctx context.Context, opts *options) ([]string, *
 		return nil, nil, err
 	}
 	outputs = outputs.AsAdministrator()
+	stackURLs := outputs.BalancedAMQPURLs
 	if f.direct {
-		return outputs.AMQPURLs, &outputs, nil
+		stackURLs = outputs.AMQPURLs
 	}
-	return outputs.BalancedAMQPURLs, &outputs, nil
+	var urls []string
+	for _, stackURL := range stackURLs {
+		parsed, err := url.Parse(stackURL)
+		if err != nil { // The error is not shown, because it may quote the password.
+			return nil, nil, errors.New("the stack outputs contain an invalid AMQP URL")
+		}
+		parsed.Path, parsed.RawPath = "/"+f.virtualHost(), "/"+url.PathEscape(f.virtualHost())
+		urls = append(urls, parsed.String())
+	}
+	return urls, &outputs, nil
 }
 
 // tlsConfig returns the TLS configuration for clients of a stack. It returns nil, which selects the

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -66,7 +65,7 @@ func (f importFlags) read(
 	hasFile := len(files) > 0
 	hasCluster := len(f.managementURLs) > 0
 	if hasFile == hasCluster {
-		return nil, nil, errors.New("specify either a file or --from, but not both")
+		return nil, nil, usageErrorf("specify either a file or --from, but not both")
 	}
 	if hasCluster {
 		old, _, err := f.readDefinitions(cmd)

@@ -5,20 +5,11 @@ package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 
 	"warren/infra/program"
 	"warren/internal/interrupt"
-	"warren/internal/terminal"
-)
-
-// The exit statuses other than 0. By shell convention, 130 means that the command was interrupted.
-const (
-	exitFailure     = 1
-	exitInterrupted = 130
 )
 
 func main() {
@@ -31,21 +22,9 @@ func run() int {
 	// When this binary is installed under the name of Warren's Pulumi provider plugin, it acts as that plugin
 	// instead of as the command-line tool.
 	if filepath.Base(os.Args[0]) == program.ProviderFile {
-		return exitStatus(context.Background(), program.ServeProvider())
+		return reportError(context.Background(), os.Stderr, program.ServeProvider())
 	}
 	ctx, stop := interrupt.Context(context.Background())
 	defer stop()
-	return exitStatus(ctx, newRoot().ExecuteContext(ctx))
-}
-
-// exitStatus prints err, if it is not nil, and returns the corresponding exit status.
-func exitStatus(ctx context.Context, err error) int {
-	if err == nil {
-		return 0
-	}
-	fmt.Fprintln(os.Stderr, "warren:", terminal.EscapeLines(err.Error())) // It can quote names from clients.
-	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
-		return exitInterrupted
-	}
-	return exitFailure
+	return runCommandLine(ctx, os.Args[1:], os.Stdout, os.Stderr)
 }

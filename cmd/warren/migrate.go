@@ -53,10 +53,10 @@ func parseURLs(flag string, values []string, schemes ...string) (urls []*url.URL
 	for _, text := range values {
 		u, err := url.Parse(text)
 		if err != nil || u.Hostname() == "" || !slices.Contains(schemes, u.Scheme) {
-			return nil, fmt.Errorf("--%s must be a URL that begins with %s://", flag, strings.Join(schemes, ":// or "))
+			return nil, usageErrorf("--%s must be a URL that begins with %s://", flag, strings.Join(schemes, ":// or "))
 		}
 		if _, hasPassword := u.User.Password(); hasPassword {
-			return nil, fmt.Errorf("--%s contains a password, which other users of this machine can see: remove "+
+			return nil, usageErrorf("--%s contains a password, which other users of this machine can see: remove "+
 				"it, and enter it at the prompt or set %s", flag, oldPasswordVariable)
 		}
 		urls = append(urls, u)

@@ -128,7 +128,7 @@ func (p *produceFlags) run(cmd *cobra.Command) error {
 			return err
 		}
 		defer c.Close()
-		locate = c.Locate(topology.DefaultVirtualHost, queue) // The administrator's URLs use this virtual host.
+		locate = c.Locate(p.endpoints.virtualHost(), queue)
 	}
 
 	collector := metrics.NewCollector()
@@ -227,7 +227,7 @@ func (p *produceFlags) validate(flags *pflag.FlagSet) (size int, err error) {
 	}
 	bytes, err := units.RAMInBytes(p.size)
 	if err != nil {
-		return 0, fmt.Errorf("--size: %w", err)
+		return 0, usageErrorf("--size: %w", err)
 	}
 	return int(bytes), nil
 }

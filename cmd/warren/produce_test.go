@@ -56,6 +56,9 @@ func TestEndpointFlags(t *testing.T) {
 		require.Equal(t, []string{"amqp://admin:p@h/%2F"}, urls,
 			"the URLs must use the administrator, who can access every queue")
 	}
+	urls, _, err = (&endpointFlags{vhost: "a/b c"}).resolve(context.Background(), opts)
+	require.NoError(t, err)
+	require.Equal(t, []string{"amqp://admin:p@h/a%2Fb%20c"}, urls)
 }
 
 func TestProduceRejectsAnInvalidMetricsAddress(t *testing.T) {

@@ -73,6 +73,11 @@ func renderReference(root *cobra.Command) string {
 	page.WriteString(
 		"In the JSON output of `verify`, `soak`, `produce` and `warren-lab bench`, a duration is a number of\n" +
 			"nanoseconds unless its key names a unit, as `durationSeconds` does. Benchmark metrics have a `unit`.\n\n")
+	page.WriteString("## Exit statuses\n\n| Status | Meaning |\n|---|---|\n| 0 | Success |\n" +
+		"| 1 | The command has failed or refused, or has found what it checks for, such as drift |\n" +
+		"| 2 | The command line is invalid |\n| 130 | The command was interrupted |\n\n" +
+		"With `--json`, a command that fails before it has a result prints an object with the keys `error` and\n" +
+		"`exitStatus`.\n\n")
 	page.WriteString(sections.String())
 	return strings.TrimSuffix(page.String(), "\n")
 }

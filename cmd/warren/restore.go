@@ -74,7 +74,7 @@ them, or else random passwords.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, files []string) error {
 			if flags.again && len(flags.queues) == 0 {
-				return errors.New("--again needs --queue")
+				return usageErrorf("--again needs --queue")
 			}
 			isDefinitions, err := backup.AreDefinitions(files)
 			if err != nil {

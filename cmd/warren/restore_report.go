@@ -49,7 +49,7 @@ func (o *options) printReport(out io.Writer, r backup.Report) error {
 		if err := printCounts(out, r.Counts); err != nil {
 			return err
 		}
-		printManifest(out, r.Manifest)
+		printManifest(out, r.CountedManifest())
 		if r.EstimateSeconds > 0 { // Only the rehearsal of a restore makes an estimate.
 			fmt.Fprintf(out, "A restore on this engine takes about %s.\n",
 				(time.Duration(r.EstimateSeconds) * time.Second).Round(10*time.Second))

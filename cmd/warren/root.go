@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -66,13 +67,18 @@ and select a stack with --stack if the project has several.`,
   warren init dev
   warren up
   warren status`,
-		SilenceErrors: true, // exitStatus prints errors.
+		SilenceErrors: true, SilenceUsage: true, // runCommandLine prints errors.
 	}
-	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
-		cmd.SilenceUsage = true // The command line was parsed, so later errors are not usage errors.
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		// Cobra would only make these checks after this function.
+		if err := errors.Join(cmd.ValidateRequiredFlags(), cmd.ValidateFlagGroups()); err != nil {
+			return err
+		}
+		cmd.SetContext(context.WithValue(cmd.Context(), startedKey{}, true))
 		if !cmd.Flags().Changed("stack") {
 			opts.stack = defaultStack()
 		}
+		return nil
 	}
 	flags := root.PersistentFlags()
 	flags.StringVarP(&opts.stack, "stack", "s", "",
@@ -100,14 +106,21 @@ and select a stack with --stack if the project has several.`,
 	return root
 }
 
+// startedKey marks the context of a command whose command line has been accepted.
+type startedKey struct{}
+
+// hasStarted reports whether Cobra has accepted the command line. Any earlier error is a usage error.
+func hasStarted(cmd *cobra.Command) bool {
+	return cmd.Context() != nil && cmd.Context().Value(startedKey{}) != nil
+}
+
 // addSubcommands adds subcommands to a command that does nothing by itself, and makes a missing or unknown
 // subcommand an error. By default, Cobra would print the help and exit with status 0.
 func addSubcommands(parent *cobra.Command, subcommands ...*cobra.Command) {
 	parent.AddCommand(subcommands...)
 	parent.Args = cobra.NoArgs
 	parent.RunE = func(cmd *cobra.Command, _ []string) error {
-		cmd.SilenceUsage = false
-		return fmt.Errorf("`%s` requires a subcommand", cmd.CommandPath())
+		return usageErrorf("`%s` requires a subcommand: run `%[1]s --help` to list them", cmd.CommandPath())
 	}
 }
 

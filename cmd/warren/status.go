@@ -57,7 +57,10 @@ counts of dropped and stuck messages are repeated every 30 seconds.
 Run "warren doctor" to look inside the nodes, and for an explanation of the problems.
 
 Queues are summarized by type. If there are more than ten, only the queues with a problem are listed,
-unless you pass --queues.
+unless you pass --queues. That also shows the rates of the queues with traffic, starting with the queue
+that grows fastest.
+
+With --json, the key "health" is "healthy", "unhealthy", or "unknown" if a check could not be made.
 
 ` + exitStatusHelp,
 		Example: `  # Check the health of a cluster
@@ -73,7 +76,7 @@ unless you pass --queues.
 			out := cmd.OutOrStdout()
 			format := statusFormat{json: opts.json, allQueues: listAllQueues}
 			if watch {
-				return watchStatus(cmd.Context(), out, c, interval, format)
+				return watchStatus(cmd.Context(), out, cmd.ErrOrStderr(), c, interval, format)
 			}
 
 			stopNotice := printNoticeIfSlow(cmd.ErrOrStderr())
@@ -90,20 +93,15 @@ unless you pass --queues.
 			}
 
 			alerts := fetchAlerts(cmd.Context(), c.Outputs())
+			format = format.withRates(cmd.Context(), c, cmd.ErrOrStderr())
 			if err := format.print(out, status, alerts); err != nil {
 				return err
 			}
-			var failures []doctor.Kind
-			for _, problem := range status.Problems() {
-				if problem.Severity == doctor.Failure {
-					failures = append(failures, problem.Kind)
-				}
-			}
-			return healthError(failures)
+			return statusError(status)
 		}),
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh the status until interrupted")
-	cmd.Flags().BoolVar(&listAllQueues, "queues", false, "list all queues")
+	cmd.Flags().BoolVar(&listAllQueues, "queues", false, "list all queues, and their rates")
 	cmd.Flags().BoolVar(&measureSpread, "check-balancing", false,
 		"open test connections through the load balancer, and show which nodes they reach")
 	cmd.MarkFlagsMutuallyExclusive("watch", "check-balancing")
@@ -124,7 +122,8 @@ func printNoticeIfSlow(out io.Writer) (stop func() bool) {
 // watchStatus prints the status repeatedly until ctx is done. It clears a terminal before each refresh.
 // With --json, it prints a sequence of JSON documents.
 func watchStatus(
-	ctx context.Context, out io.Writer, c *cluster.Cluster, interval time.Duration, format statusFormat,
+	ctx context.Context, out, errOut io.Writer, c *cluster.Cluster, interval time.Duration,
+	format statusFormat,
 ) error {
 	if err := checkPositive("interval", interval); err != nil {
 		return err
@@ -144,6 +143,7 @@ func watchStatus(
 		}
 		var screen strings.Builder
 		screen.WriteString(clearScreen)
+		format = format.withRates(ctx, c, errOut)
 		if err := format.print(&screen, status, fetchAlerts(ctx, c.Outputs())); err != nil {
 			return err
 		}
@@ -165,6 +165,8 @@ type statusFormat struct {
 	// allQueues lists every queue and every problem. Otherwise, a long list of queues is reduced to those with
 	// a problem.
 	allQueues bool
+	// rates contains the rates of the queues that have traffic.
+	rates []cluster.QueueRates
 }
 
 func (d statusFormat) print(out io.Writer, status doctor.Status, alerts firingAlerts) error {
@@ -172,13 +174,40 @@ func (d statusFormat) print(out io.Writer, status doctor.Status, alerts firingAl
 		if err := printStatus(out, status, d.allQueues); err != nil {
 			return err
 		}
-		return alerts.Print(out, status.Time)
+		return errors.Join(printRates(out, d.rates), alerts.Print(out, status.Time))
 	}
 	// The problems are appended to an empty slice, so that "no problems" is encoded as [] instead of null.
+	problems := append([]doctor.Problem{}, status.Problems()...)
+	health := map[error]string{nil: "healthy", errUnhealthy: "unhealthy", errNotChecked: "unknown"}
 	return printJSON(out, struct {
 		doctor.Status
-		Healthy  bool             `json:"healthy"`
-		Problems []doctor.Problem `json:"problems"`
+		Healthy  bool                 `json:"healthy"`
+		Health   string               `json:"health"`
+		Problems []doctor.Problem     `json:"problems"`
+		Rates    []cluster.QueueRates `json:"rates,omitempty"`
 		firingAlerts
-	}{status, status.Healthy(), append([]doctor.Problem{}, status.Problems()...), alerts})
+	}{status, status.Healthy(), health[statusError(status)], problems, d.rates, alerts})
+}
+
+// statusError returns the [healthError] of a status.
+func statusError(status doctor.Status) error {
+	var failures []doctor.Kind
+	for _, problem := range status.Problems() {
+		if problem.Severity == doctor.Failure {
+			failures = append(failures, problem.Kind)
+		}
+	}
+	return healthError(failures)
+}
+
+// withRates returns the format with the queues' current rates, if it lists all queues. They only add detail,
+// so a failure to read them is a warning.
+func (d statusFormat) withRates(ctx context.Context, c *cluster.Cluster, warnings io.Writer) statusFormat {
+	if d.allQueues {
+		var err error
+		if d.rates, err = c.QueueRates(ctx); err != nil {
+			fmt.Fprintln(warnings, "warning: the rates could not be read:", terminal.Escape(err.Error()))
+		}
+	}
+	return d
 }

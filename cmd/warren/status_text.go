@@ -12,6 +12,7 @@ import (
 	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/internal/terminal"
+	"warren/operate/cluster"
 	"warren/operate/doctor"
 )
 
@@ -55,6 +56,21 @@ func printStatus(out io.Writer, status doctor.Status, all bool) error {
 	writeProblems(&text, problems, all)
 	_, err := io.WriteString(out, text.String())
 	return err
+}
+
+// printRates writes a table of the queues' rates, unless there are none.
+func printRates(out io.Writer, rates []cluster.QueueRates) error {
+	if len(rates) == 0 {
+		return nil
+	}
+	table := &statusTable{tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)}
+	table.row()
+	table.row("QUEUE", "PUBLISHED/S", "DELIVERED/S", "GROWTH/S")
+	for _, r := range rates {
+		table.row(doctor.QueueName(r.QueueID), fmt.Sprintf("%.1f", r.Published), fmt.Sprintf("%.1f", r.Delivered),
+			fmt.Sprintf("%+.1f", r.Growth()))
+	}
+	return table.Flush()
 }
 
 // countRunningSidecars returns the number of sidecars whose status is OK. Sidecars are the monitoring and

@@ -153,7 +153,7 @@ func (v *verifyFlags) verifyOptions(cmd *cobra.Command) (verify.Options, error) 
 		opts.Overlap = &v.overlap
 	}
 	if opts.Rate == 0 {
-		return opts, errors.New("--rate 0: must be greater than 0")
+		return opts, usageErrorf("--rate 0: must be greater than 0")
 	}
 	if !cmd.Flags().Changed("rate") {
 		opts.Rate = 0 // The default grows with --queues.

@@ -9,11 +9,13 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"warren/definitions"
+	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/internal/terminal"
 	"warren/internal/wait"
@@ -33,6 +35,23 @@ var sequentialKinds = []definitions.Kind{
 	// overtaking it until it times out.
 	definitions.Parameter,
 }
+
+// concurrencyFor returns how many of the changes, which are all of one kind, may be applied at the same time.
+func concurrencyFor(changes []definitions.Change) int {
+	switch {
+	case len(changes) == 0, slices.Contains(sequentialKinds, changes[0].Kind):
+		return 1
+	case changes[0].Kind == definitions.Queue && changes[0].Verb == definitions.Create:
+		// RabbitMQ gives the queues that are created together the same leader. This keeps the resulting
+		// imbalance within a fifth of each of three nodes' shares.
+		return min(concurrency, 1+len(changes)/15)
+	default:
+		return concurrency
+	}
+}
+
+// progressInterval is the time between two reports of how many changes have been applied.
+const progressInterval = 3 * time.Second
 
 // Options controls what [State.Apply] does in addition to declaring missing definitions.
 type Options struct {
@@ -59,6 +78,8 @@ type Options struct {
 	// Validator validates new and changed definitions on a temporary node before they are applied to
 	// the cluster.
 	Validator Validator
+	// Progress reports how many changes have been applied, if that takes long.
+	Progress progress.Func
 }
 
 // Result reports what happened to one definition.
@@ -150,12 +171,20 @@ func (r *applier) apply(
 	if err := r.takeAccessAway(ctx); err != nil {
 		return nil, err
 	}
-	if err := r.check(ctx, plan); err != nil {
-		if len(r.results) > 0 {
-			return nil, fmt.Errorf("only passwords and permissions were changed:\n%w", err)
+	changedAccess := len(r.results) > 0
+	refuse := func(err error) error {
+		if changedAccess {
+			return fmt.Errorf("only passwords and permissions were changed:\n%w", err)
 		}
-		return nil, fmt.Errorf("nothing was changed:\n%w", err)
+		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
+	if err := r.check(ctx, plan); err != nil {
+		return nil, refuse(err)
+	}
+	total := len(r.results) + len(r.schedule.changes())
+	defer r.options.Progress.Every(progressInterval, func() string {
+		return fmt.Sprintf("Applied %d of %d changes.", r.applied.Load(), total)
+	})()
 	for _, id := range plan.Present {
 		r.results = append(r.results, Result{ID: id, Outcome: Present})
 	}
@@ -171,12 +200,18 @@ func (r *applier) apply(
 			}
 		}
 		if err := r.declareAll(ctx, batch); err != nil {
+			if problems, isInvalid := r.explainRejection(ctx, plan, err); isInvalid {
+				return nil, refuse(problems)
+			}
 			return nil, err
 		}
 	}
 	if !r.options.Prune {
+		isWholeStack := r.options.IsWholeStack(r.state.Outputs())
 		for _, change := range r.access.OtherChanges(plan).WithVerb(definitions.Remove) {
-			r.skip(change)
+			if isWholeStack { // Otherwise the item may well be in another of the stack's files.
+				r.skip(change)
+			}
 			skipped = append(skipped, change)
 		}
 	}
@@ -191,6 +226,9 @@ func (r *applier) check(ctx context.Context, plan definitions.Plan) error {
 	if err := r.state.check(ctx, plan, r.schedule, r.options); err != nil {
 		return err
 	}
+	if r.isOneRequest(plan) {
+		return nil
+	}
 	if err := r.options.Validator.Validate(ctx, plan.ItemsToDeclare(), r.desired); err != nil {
 		return err
 	}
@@ -199,6 +237,25 @@ func (r *applier) check(ctx context.Context, plan definitions.Plan) error {
 	}
 	// The queues may have grown during the validation.
 	return r.state.checkTruncation(ctx, r.schedule.truncation.Limits)
+}
+
+// isOneRequest reports whether the plan declares everything with a single request. It then needs no temporary
+// node, because nothing has been changed if the cluster rejects that request.
+func (r *applier) isOneRequest(plan definitions.Plan) bool {
+	items := plan.ItemsToDeclare()
+	return len(items) == 1 && len(r.schedule.truncation.Interim) == 0 &&
+		len(declareRequests(items[0], r.state.Actual, "", "")) == 1
+}
+
+// explainRejection returns the problems that the validation would have reported, if the cluster has rejected a
+// plan that was not validated.
+func (r *applier) explainRejection(
+	ctx context.Context, plan definitions.Plan, err error,
+) (problems topology.Problems, isInvalid bool) {
+	if _, isRejected := errors.AsType[*rabbitmq.StatusError](err); !isRejected || !r.isOneRequest(plan) {
+		return nil, false
+	}
+	return errors.AsType[topology.Problems](r.options.Validator.Validate(ctx, plan.ItemsToDeclare(), r.desired))
 }
 
 // createChangesFor returns a Create change for each item.
@@ -326,6 +383,8 @@ type applier struct {
 	hashes map[string]string
 	// deletedUsers lists the users that were deleted outside Warren and have not been restored.
 	deletedUsers []string
+	// applied counts the changes that have been made.
+	applied atomic.Int64
 }
 
 // changesPassword reports whether a change updates the password of an existing user.
@@ -473,10 +532,7 @@ func (r *applier) applyConcurrently(
 	ctx context.Context, changes []definitions.Change, apply func(context.Context, definitions.Change) error,
 ) error {
 	group, groupCtx := errgroup.WithContext(ctx)
-	group.SetLimit(concurrency)
-	if len(changes) > 0 && slices.Contains(sequentialKinds, changes[0].Kind) {
-		group.SetLimit(1)
-	}
+	group.SetLimit(concurrencyFor(changes))
 	applied := make([]bool, len(changes))
 	for i, change := range changes {
 		group.Go(func() error {
@@ -484,7 +540,10 @@ func (r *applier) applyConcurrently(
 				return context.Cause(groupCtx) // Another change failed before this one started.
 			}
 			err := apply(groupCtx, change)
-			applied[i] = err == nil
+			if err == nil {
+				applied[i] = true
+				r.applied.Add(1)
+			}
 			return err
 		})
 	}

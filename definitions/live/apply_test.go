@@ -28,7 +28,7 @@ func declare(t *testing.T, b *fakeBroker, app *definitions.Application) error {
 	return err
 }
 
-// The broker rejects the declaration of the queue "refused" while the declaration of the queue "slow" is
+// The broker rejects the declaration of the exchange "refused" while the declaration of "slow" is
 // still in progress. The request for "slow" must not be canceled.
 func TestFailureDoesNotCancelRunningRequests(t *testing.T) {
 	slowStarted := make(chan struct{})
@@ -36,7 +36,7 @@ func TestFailureDoesNotCancelRunningRequests(t *testing.T) {
 	slowFinished := make(chan bool, 1)
 	b := &fakeBroker{onChange: func(r *http.Request, change string) int {
 		switch change {
-		case "PUT queues/%2F/refused":
+		case "PUT exchanges/%2F/refused":
 			<-slowStarted
 			defer close(otherRejected)
 			return http.StatusBadRequest
@@ -54,8 +54,8 @@ func TestFailureDoesNotCancelRunningRequests(t *testing.T) {
 		}
 		return http.StatusCreated
 	}}
-	err := declare(t, b, parse(t, "queues: [{name: refused}, {name: slow}]"))
-	require.ErrorContains(t, err, "declaring queue refused in vhost /")
+	err := declare(t, b, parse(t, "exchanges: [{name: refused, type: direct}, {name: slow, type: direct}]"))
+	require.ErrorContains(t, err, "declaring exchange refused in vhost /")
 	assert.True(t, <-slowFinished, "the slow request was canceled")
 }
 

@@ -37,6 +37,11 @@ func StackFiles(outputs topology.Outputs) []string {
 	return files
 }
 
+// IsWholeStack reports whether the desired definitions include all that the stack declares.
+func (o Options) IsWholeStack(outputs topology.Outputs) bool {
+	return o.checkWholeStack(outputs) == nil
+}
+
 // checkWholeStack returns an error unless the desired definitions include all that the stack declares. Only
 // then may the definitions that are not among them be removed.
 func (o Options) checkWholeStack(outputs topology.Outputs) error {

@@ -24,6 +24,7 @@ import (
 	"warren/internal/english"
 	"warren/internal/parallel"
 	"warren/internal/plan"
+	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/internal/suggest"
 	"warren/internal/terminal"
@@ -50,7 +51,7 @@ func readApplication(
 		sources = append(sources, definitions.Source{Name: "definitions", Text: []byte(inline)})
 	}
 	for _, file := range cluster.Application {
-		text, err := os.ReadFile(filepath.Join(project, file))
+		text, err := definitions.ReadFile(filepath.Join(project, file))
 		if err != nil {
 			return nil, topology.Problems{{
 				Key: "application", Description: "names a file that cannot be read (" + err.Error() + ")",
@@ -224,7 +225,7 @@ func (d *deployment) planApplication(ctx *pulumi.Context, state *live.State, rea
 	return warn(fmt.Sprintf("the following items are no longer in the definitions, but remain in the "+
 		"cluster. To remove those that have no messages or consumers, run `warren up --prune`, or run Pulumi "+
 		"with %s=1:\n%s",
-		topology.PruneVariable, strings.Join(removals, "\n")))
+		topology.PruneVariable, strings.Join(definitions.Abridge(removals), "\n")))
 }
 
 // checkUpgrade refuses an upgrade to a release series that is known to reject a feature that the cluster
@@ -288,9 +289,12 @@ func (d *deployment) declareApplication(
 	ctx *pulumi.Context, predecessor pulumi.Resource,
 ) (*pulumi.Stash, error) {
 	name := d.name(topology.ApplicationResource)
+	if err := writeForWarren(topology.ChangesVariable, d.changes); err != nil {
+		return nil, err
+	}
 	changeCount := english.Plural(len(d.changes), "change")
 	apply, err := ctx.RegisterResourceHook("declare-"+name, func(*pulumi.ResourceHookArgs) error {
-		if err := d.applyApplication(d.waitCtx); err != nil {
+		if err := d.applyApplication(d.waitCtx, showProgress(ctx)); err != nil {
 			return d.fail(ctx, d.cluster, err)
 		}
 		return nil
@@ -313,7 +317,8 @@ func (d *deployment) declareApplication(
 	if len(d.changes) > 0 {
 		stash.URN().ApplyT(func(pulumi.URN) (bool, error) {
 			return true,
-				ctx.Log.Info(changeCount+":\n"+strings.Join(d.changes, "\n"), &pulumi.LogArgs{Resource: stash})
+				ctx.Log.Info(changeCount+":\n"+strings.Join(definitions.Abridge(d.changes), "\n"),
+					&pulumi.LogArgs{Resource: stash})
 		})
 	}
 	return stash, nil
@@ -328,7 +333,7 @@ func (d *deployment) applyOptions() live.Options {
 }
 
 // applyApplication applies the application's definitions to the cluster.
-func (d *deployment) applyApplication(ctx context.Context) error {
+func (d *deployment) applyApplication(ctx context.Context, report progress.Func) error {
 	desired, err := d.app.ExpandSecrets(os.LookupEnv)
 	if err != nil {
 		return err
@@ -338,6 +343,7 @@ func (d *deployment) applyApplication(ctx context.Context) error {
 		return err
 	}
 	options := d.applyOptions()
+	options.Progress = report
 	// A new cluster has nothing to lose, so it needs no temporary node.
 	if d.Live.Last.Deployed {
 		options.Validator = live.Validator{Engines: d.Engines, Stack: d.Topology.QualifiedStack()}

@@ -303,7 +303,7 @@ func (d *deployment) exportOutputs(ctx *pulumi.Context) error {
 			return err
 		}
 	}
-	if err := writeAddresses(out); err != nil {
+	if err := writeForWarren(topology.AddressesVariable, out.Redacted()); err != nil {
 		return err
 	}
 
@@ -334,14 +334,14 @@ func (d *deployment) exportOutputs(ctx *pulumi.Context) error {
 	return ctx.RegisterResourceOutputs(c, c.Outputs)
 }
 
-// writeAddresses passes the outputs to `warren up` without their secrets, if that command has asked for them
-// with [topology.AddressesVariable].
-func writeAddresses(outputs topology.Outputs) error {
-	file := os.Getenv(topology.AddressesVariable)
+// writeForWarren passes a value to the warren command as JSON, if that command has named a file for it in the
+// environment variable.
+func writeForWarren(variable string, value any) error {
+	file := os.Getenv(variable)
 	if file == "" {
 		return nil
 	}
-	text, err := json.Marshal(outputs.Redacted())
+	text, err := json.Marshal(value)
 	if err != nil {
 		return err
 	}

@@ -229,22 +229,6 @@ func (s *Stack) SetSecret(ctx context.Context, path, value string) error {
 	return err
 }
 
-// Preview shows what Up would change, or why it would be refused. Its only side effect is to create the
-// stack, without resources, if it does not exist.
-func (s *Stack) Preview(ctx context.Context) error {
-	if err := s.prepareFiles(); err != nil {
-		return err
-	}
-	_, err := s.exportState(ctx)
-	if errors.Is(err, errNoStack) {
-		err = s.create(ctx)
-	}
-	if err != nil {
-		return err
-	}
-	return s.runOperation(ctx, "preview")
-}
-
 // Up provides the stack's images, and creates or updates the stack. For a protected stack, Up shows the
 // changes and asks for confirmation. Without a terminal, it refuses a deployment that would disrupt a
 // protected stack. If the cluster is not whole, Up lets Pulumi finish, and then returns an error.

@@ -1,14 +1,10 @@
 package deploy
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
-
-	"warren/topology"
 )
 
 // ProtectedError is returned by an attempt to destroy a protected stack.
@@ -45,45 +41,11 @@ func (s *Stack) unprotect(ctx context.Context, st state) (state, error) {
 	return s.exportState(ctx)
 }
 
-// previewResult is the output of `pulumi preview --json`.
-type previewResult object
-
-// previewSilently previews the deployment without printing anything. It fails if the stack cannot be
-// deployed.
-func (s *Stack) previewSilently(ctx context.Context) (p previewResult, err error) {
-	args := append([]string{"preview", "--json", "--color", "never"}, s.operationFlags()...)
-	output, err := s.pulumi(ctx, s.root, nil, args...)
-	parseErr := json.Unmarshal(output, &p) // A failed preview also prints JSON, with the diagnostics.
-	if err != nil {
-		reason := cmp.Or(strings.TrimSpace(p.diagnostics()), err.Error())
-		return p, fmt.Errorf("stack %s cannot be deployed, and nothing was changed:\n%s", s.name, reason)
-	}
-	return p, parseErr
-}
-
-// diagnostics returns the warnings and errors of the Pulumi program.
-func (p previewResult) diagnostics() (text string) {
-	for _, d := range object(p).list("diagnostics") {
-		text += strings.TrimSpace(d.text("message")) + "\n"
-	}
-	return text
-}
-
-// disruptions describes the previewed steps that replace or delete a container or volume of a node or a
-// load balancer. Such a step disconnects clients or deletes a node's data.
+// disruptions describes the previewed steps that disconnect clients or delete a node's data.
 func (p previewResult) disruptions() (steps []string) {
-	kinds := map[string]string{containerType: "container", volumeType: "volume"}
-	for _, step := range object(p).list("steps") {
-		op := step.text("op")
-		old := step.object("oldState")
-		servesClients := slices.ContainsFunc(old.object("inputs").list("labels"), func(label object) bool {
-			role := label.text("value")
-			return label.text("label") == topology.LabelRole &&
-				(role == topology.RoleNode || role == topology.RoleLoadBalancer)
-		})
-		if servesClients && (op == "replace" || op == "delete") {
-			name := old.object("inputs").text("name")
-			steps = append(steps, fmt.Sprintf("%s the %s %s", op, kinds[old.text("type")], name))
+	for _, change := range p.resourceChanges() {
+		if change.isDisruptive() {
+			steps = append(steps, fmt.Sprintf("%s the %s %s", change.Action, change.Type, change.Name))
 		}
 	}
 	return steps

@@ -148,7 +148,8 @@ func (s *Stack) command(ctx context.Context, dir string, args []string) *exec.Cm
 	}
 	// Naming the backend keeps a `pulumi login` in another terminal from redirecting the remaining steps.
 	command.Env = append(command.Environ(), project.BackendVariable+"="+backend,
-		topology.AddressesVariable+"="+s.addressesFile(), topology.DamageVariable+"="+s.damageFile)
+		topology.AddressesVariable+"="+s.addressesFile(), topology.DamageVariable+"="+s.damageFile,
+		topology.ChangesVariable+"="+s.changesFile())
 	for name, set := range map[string]bool{
 		topology.LostVariable: s.opts.Lost, topology.UpgradeVariable: s.opts.Upgrade,
 		topology.PruneVariable: s.opts.Prune, topology.RestoringVariable: s.restoring,

@@ -159,9 +159,11 @@ func PassphraseError(stack, output string) error {
 		return fmt.Errorf("stack %q needs a passphrase: %s. For a new stack, choose a passphrase and keep it",
 			stack, remedy)
 	case strings.Contains(output, "incorrect passphrase"):
-		return fmt.Errorf("stack %q: %w: %s. If Warren generated the passphrase, unset both. If %s has the "+
-			"encryptionsalt of an earlier stack and no secrets, remove that line", stack, ErrPassphrase, remedy,
-			StackFile(stack))
+		return fmt.Errorf("stack %q: %w: the stack is encrypted with another one than this machine has. Get it "+
+			"from whoever deployed the stack, and %s. If Warren generated it, it is in ~/.warren/passphrase on "+
+			"their machine, or for a clone in .git/warren/passphrase. If that is this machine, unset both variables. "+
+			"If %s has the encryptionsalt of an earlier stack and no secrets, remove that line", stack,
+			ErrPassphrase, remedy, StackFile(stack))
 	}
 	return nil
 }

@@ -24,6 +24,23 @@ type Report struct {
 	EstimateSeconds float64 `json:"estimateSeconds,omitempty"`
 }
 
+// CountedManifest returns the manifest with the number of messages that were found in the archive, for each
+// queue that was counted. A busy queue had another number when the manifest was written.
+func (r Report) CountedManifest() Manifest {
+	saved := map[plan.QueueID]int{}
+	for _, c := range r.Counts {
+		saved[c.QueueID] = c.Saved
+	}
+	m := r.Manifest
+	m.Queues = slices.Clone(m.Queues)
+	for i, q := range m.Queues {
+		if messages, isCounted := saved[q.QueueID]; isCounted {
+			m.Queues[i].Messages = messages
+		}
+	}
+	return m
+}
+
 // Count accounts for the messages of one queue. Saved is the total. Every saved message is counted in
 // Restored, DeadLettered, Discarded, HandledEarlier or Waiting, or else Problems reports how many are
 // missing.

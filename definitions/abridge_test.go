@@ -1,0 +1,15 @@
+package definitions
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
+
+func TestManyChangesHideNoOtherKindOfChange(t *testing.T) {
+	changes := append(slices.Repeat([]string{"+ queue q in vhost /"}, 5000), "- queue old in vhost /", "- user alice")
+	lines := Abridge(changes)
+	assert.Equal(t, []string{"- queue old in vhost /", "- user alice", "+ queue: 4970 more"}, lines[maxListedChanges:])
+	assert.Equal(t, changes[:maxListedChanges], Abridge(changes[:maxListedChanges]))
+}

@@ -46,8 +46,8 @@ const (
 	// unsentLimit limits the bytes in a socket that have not been sent yet. Less slows down large messages.
 	unsentLimit = 256 << 10
 	// The kernel grows the receive buffer of a connection that is fast or has a long round trip. These are the
-	// bounds of that growth in bytes. The upper one is Linux's traditional default.
-	minReceiveLimit, maxReceiveLimit = 256 << 10, 6 << 20
+	// bounds of that growth in bytes. The upper one is the default of recent kernels.
+	minReceiveLimit, maxReceiveLimit = 256 << 10, 32 << 20
 	// fastConnections is the number of connections whose buffers may have grown fully on one node.
 	fastConnections = 200
 )

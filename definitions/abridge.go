@@ -8,8 +8,8 @@ import (
 // maxListedChanges is the number of changes with the same sign that are shown to a person.
 const maxListedChanges = 30
 
-// Abridge shortens a list of changes such as "+ queue orders in vhost /". It keeps the first changes with each
-// sign and kind, so that thousands of new queues cannot hide one removed user, and counts the others.
+// Abridge shortens a list of changes such as "+ queue orders in vhost /". It keeps the first changes with
+// each sign and kind, so that thousands of new queues cannot hide one removed user, and counts the others.
 func Abridge(changes []string) (lines []string) {
 	counts := map[string]int{}
 	var abridged []string // the groups that have too many changes

@@ -8,8 +8,10 @@ import (
 )
 
 func TestManyChangesHideNoOtherKindOfChange(t *testing.T) {
-	changes := append(slices.Repeat([]string{"+ queue q in vhost /"}, 5000), "- queue old in vhost /", "- user alice")
+	changes := slices.Repeat([]string{"+ queue q in vhost /"}, 5000)
+	changes = append(changes, "- queue old in vhost /", "- user alice")
 	lines := Abridge(changes)
-	assert.Equal(t, []string{"- queue old in vhost /", "- user alice", "+ queue: 4970 more"}, lines[maxListedChanges:])
+	assert.Equal(t, []string{"- queue old in vhost /", "- user alice", "+ queue: 4970 more"},
+		lines[maxListedChanges:])
 	assert.Equal(t, changes[:maxListedChanges], Abridge(changes[:maxListedChanges]))
 }

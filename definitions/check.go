@@ -64,7 +64,8 @@ func (p *parser) checkKind(e entry) {
 // numericKey matches the keys of policies, and the known queue arguments, whose values are numbers.
 var numericKey = regexp.MustCompile(`(ttl|expires|length|bytes|limit|priority|timeout|size)$`)
 
-// checkQuotedNumbers reports values such as "5" where RabbitMQ wants 5, which it would reject in Erlang's terms.
+// checkQuotedNumbers reports values such as "5" where RabbitMQ wants 5, which it would reject in Erlang's
+// terms.
 func (p *parser) checkQuotedNumbers(e entry) {
 	for _, field := range []string{"definition", "arguments"} {
 		for key, m := range e.members[field].object {

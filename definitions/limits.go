@@ -9,7 +9,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// These are the limits of one definitions file. An export of 100,000 queues with a binding each is within them.
+// These are the limits of one definitions file. An export of 100,000 queues with a binding each is within
+// them.
 const (
 	// maxFileSize limits the file in bytes, and also the text in it once its aliases have been expanded.
 	maxFileSize = 32 << 20
@@ -29,8 +30,8 @@ func ReadFile(name string) ([]byte, error) {
 	return ReadAll(file)
 }
 
-// ReadAll returns the contents of a definitions file. Of a file that is too large, it only reads enough for the
-// parser to refuse it.
+// ReadAll returns the contents of a definitions file. Of a file that is too large, it only reads enough for
+// the parser to refuse it.
 func ReadAll(file io.Reader) ([]byte, error) { return io.ReadAll(io.LimitReader(file, maxFileSize+1)) }
 
 // An excess is a limit that a file exceeds.
@@ -80,7 +81,8 @@ func (e *expansion) add(node *yaml.Node, depth int) *excess {
 // accepts reports an excess as a problem, and returns whether there is none.
 func (p *parser) accepts(source Source, exceeded *excess) bool {
 	if exceeded != nil {
-		p.addProblem(Position{File: source.Name, Line: exceeded.line}, "the file", exceeded.problem, exceeded.remedy)
+		p.addProblem(Position{File: source.Name, Line: exceeded.line}, "the file", exceeded.problem,
+			exceeded.remedy)
 	}
 	return exceeded == nil
 }

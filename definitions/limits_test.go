@@ -95,7 +95,7 @@ func checkReaders(t require.TestingT, text []byte) {
 	app, err := Parse(Target{}, Source{Name: "app.yaml", Text: text})
 	require.NotEqual(t, app == nil, err == nil)
 	if app != nil {
-		app.Lint(Target{}.Series, app.Items)
+		_ = app.Lint(Target{}.Series, app.Items)
 	}
 	app, _, err = ParseExport(Source{Name: "export.json", Text: text}, "")
 	require.NotEqual(t, app == nil, err == nil)

@@ -8,9 +8,10 @@ import (
 // This file is the memory budget. It says what clients cost in a node and in HAProxy, and derives the limits
 // that make them fit.
 //
-// A node's memory has three parts. RabbitMQ may use everything up to the high watermark. Socket buffers, which
-// RabbitMQ does not count but cgroup v2 does, get the part from there to plannedShare. The rest takes the
-// messages that arrive before an alarm has blocked their publishers, or that are on their way to a consumer.
+// A node's memory has three parts. RabbitMQ may use everything up to the high watermark. Socket buffers,
+// which RabbitMQ does not count but cgroup v2 does, get the part from there to plannedShare. The rest takes
+// the messages that arrive before an alarm has blocked their publishers, or that are on their way to a
+// consumer.
 
 // These are the costs in bytes, measured with RabbitMQ 4.3 and HAProxy 3.2.
 const (
@@ -32,8 +33,8 @@ const (
 	// buffer of one socket, which has grown by then, and the unsent data of the other.
 	stalledProxyMemory = 900 << 10
 	// balancerProcessMemory is the memory for HAProxy's processes. Besides the old workers, there are three: the
-	// master, the current worker, and one more during a reload. Each uses 5 MiB on 2 cores and 13 MiB on 32 cores
-	// (measured with HAProxy 2.6).
+	// master, the current worker, and one more during a reload. Each uses 5 MiB on 2 cores and 13 MiB on 32
+	// cores (measured with HAProxy 2.6).
 	balancerProcessMemory = (maxOldWorkers + 3) * (16 << 20)
 )
 
@@ -112,9 +113,9 @@ func (c *Cluster) DefaultConnectionMax() int {
 	return min(max(fitting, smallestDefaultConnectionMax), largestDefaultConnectionMax)
 }
 
-// channelMemoryShare is the fraction of the memory between an idle node's and the high watermark that channels
-// may use. A connection needs about three times the memory of a channel, so any number of connections that
-// fits below the watermark can have two channels each.
+// channelMemoryShare is the fraction of the memory between an idle node's and the high watermark that
+// channels may use. A connection needs about three times the memory of a channel, so any number of
+// connections that fits below the watermark can have two channels each.
 const channelMemoryShare = 0.75
 
 // ChannelMax returns the maximum number of AMQP 0-9-1 channels on a node, or 0 if the nodes have no memory

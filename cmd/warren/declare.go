@@ -55,7 +55,10 @@ administrators, further permissions of the files' users, and policies that displ
 
 The command only takes access away, and makes no other change, if it would remove a queue that has messages,
 set a length limit that drops messages, or break a dead-letter or alternate route that works. Only
---accept-loss overrides that.`,
+--accept-loss overrides that.
+
+With --json, the output is a list of the differences, which is empty if --check finds none. Items from
+a FILE that is not in warren:application count as having left the stack's files afterwards.`,
 		Example: `  # Apply the stack's definitions files
   warren declare
 

@@ -200,8 +200,8 @@ func (o *options) checkStackSelection(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
 		return usageErrorf("%s does not accept the argument %s: select a stack with --stack", cmd.Name(), args[0])
 	}
-	// These flags are global, but do not apply to commands that act on a whole Pulumi stack. Only the preview has
-	// a result to print as JSON.
+	// These flags are global, but do not apply to commands that act on a whole Pulumi stack. Only the preview
+	// has a result to print as JSON.
 	for _, flag := range []string{"outputs", "json", "cluster"} {
 		if cmd.Flags().Changed(flag) && (flag != "json" || cmd.Name() != "preview") {
 			return usageErrorf("%s does not accept --%s", cmd.Name(), flag)

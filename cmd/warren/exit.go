@@ -27,8 +27,8 @@ func (e usageError) Unwrap() error { return e.error }
 
 func usageErrorf(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
-// runCommandLine runs a command line, and returns the exit status. With --json, a command that fails before it has
-// printed its result prints the error as JSON instead.
+// runCommandLine runs a command line, and returns the exit status. With --json, a command that fails before
+// it has printed its result prints the error as JSON instead.
 func runCommandLine(ctx context.Context, args []string, stdout *os.File, stderr io.Writer) int {
 	root := newRoot()
 	root.SetArgs(args)

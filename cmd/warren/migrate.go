@@ -53,7 +53,8 @@ func parseURLs(flag string, values []string, schemes ...string) (urls []*url.URL
 	for _, text := range values {
 		u, err := url.Parse(text)
 		if err != nil || u.Hostname() == "" || !slices.Contains(schemes, u.Scheme) {
-			return nil, usageErrorf("--%s must be a URL that begins with %s://", flag, strings.Join(schemes, ":// or "))
+			return nil, usageErrorf("--%s must be a URL that begins with %s://", flag,
+				strings.Join(schemes, ":// or "))
 		}
 		if _, hasPassword := u.User.Password(); hasPassword {
 			return nil, usageErrorf("--%s contains a password, which other users of this machine can see: remove "+

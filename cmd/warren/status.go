@@ -58,7 +58,7 @@ Run "warren doctor" to look inside the nodes, and for an explanation of the prob
 
 Queues are summarized by type. If there are more than ten, only the queues with a problem are listed,
 unless you pass --queues. That also shows the rates of the queues with traffic, starting with the queue
-that grows fastest.
+that grows fastest. The rates are RabbitMQ's estimates for the last few seconds, and include exclusive queues.
 
 With --json, the key "health" is "healthy", "unhealthy", or "unknown" if a check could not be made.
 

@@ -183,7 +183,10 @@ func (r *applier) apply(
 	}
 	total := len(r.results) + len(r.schedule.changes())
 	defer r.options.Progress.Every(progressInterval, func() string {
-		return fmt.Sprintf("Applied %d of %d changes.", r.applied.Load(), total)
+		if applied := int(r.applied.Load()); applied < total {
+			return fmt.Sprintf("Applied %d of %d changes.", applied, total)
+		}
+		return "Waiting for the changes to take effect in the queues."
 	})()
 	for _, id := range plan.Present {
 		r.results = append(r.results, Result{ID: id, Outcome: Present})
@@ -200,8 +203,9 @@ func (r *applier) apply(
 			}
 		}
 		if err := r.declareAll(ctx, batch); err != nil {
-			if problems, isInvalid := r.explainRejection(ctx, plan, err); isInvalid {
-				return nil, refuse(problems)
+			rejected, _ := errors.AsType[*rabbitmq.StatusError](err)
+			if rejected != nil && rejected.Code == http.StatusBadRequest && r.isOneRequest(plan) {
+				return nil, refuse(topology.Problems{rejection(batch[0].Want, rejected.Reason)})
 			}
 			return nil, err
 		}
@@ -245,17 +249,6 @@ func (r *applier) isOneRequest(plan definitions.Plan) bool {
 	items := plan.ItemsToDeclare()
 	return len(items) == 1 && len(r.schedule.truncation.Interim) == 0 &&
 		len(declareRequests(items[0], r.state.Actual, "", "")) == 1
-}
-
-// explainRejection returns the problems that the validation would have reported, if the cluster has rejected a
-// plan that was not validated.
-func (r *applier) explainRejection(
-	ctx context.Context, plan definitions.Plan, err error,
-) (problems topology.Problems, isInvalid bool) {
-	if _, isRejected := errors.AsType[*rabbitmq.StatusError](err); !isRejected || !r.isOneRequest(plan) {
-		return nil, false
-	}
-	return errors.AsType[topology.Problems](r.options.Validator.Validate(ctx, plan.ItemsToDeclare(), r.desired))
 }
 
 // createChangesFor returns a Create change for each item.

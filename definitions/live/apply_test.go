@@ -229,3 +229,11 @@ func TestUnchangeableErrorExplainsTheRemedy(t *testing.T) {
 	assert.Contains(t, errorFor("stream"), "declare a stream with another name")
 	assert.NotContains(t, errorFor("stream"), "move-queue")
 }
+
+// The zero Validator of these tests accepts everything, so only the cluster's response can cause this error.
+func TestASingleRejectedEntryIsReportedWithItsLine(t *testing.T) {
+	b := &fakeBroker{onChange: func(*http.Request, string) int { return http.StatusBadRequest }}
+	err := declare(t, b, parse(t, "policies: [{name: p, pattern: q, definition: {max-length: -5}}]"))
+	assert.ErrorContains(t, err, "nothing was changed")
+	assert.ErrorContains(t, err, ":1: policy p in vhost / is rejected by RabbitMQ")
+}

@@ -177,18 +177,24 @@ func rejectedItems(probes []probe, answers []string) (problems topology.Problems
 			if slices.ContainsFunc(dependencies(item), func(id definitions.ID) bool { return rejected[id] }) {
 				continue
 			}
-			reason := strings.Join(strings.Fields(answers[i]), " ")
+			reason := answers[i]
 			// Several queues can share a probe, so put this item's name into RabbitMQ's message.
 			if item.Kind == definitions.Queue {
 				reason = strings.ReplaceAll(reason, "'"+p.id.Name+"'", "'"+item.Name+"'")
 			}
-			if plugin := item.MissingPlugin(definitions.Target{}); plugin != "" {
-				reason += " (it needs " + plugin + " in warren:plugins)"
-			}
-			problems = append(problems, item.Problem("is rejected by RabbitMQ", reason))
+			problems = append(problems, rejection(item, reason))
 		}
 	}
 	return problems.Sorted()
+}
+
+// rejection returns the problem of an item that RabbitMQ has rejected for a reason.
+func rejection(item definitions.Item, reason string) topology.Problem {
+	reason = strings.Join(strings.Fields(reason), " ")
+	if plugin := item.MissingPlugin(definitions.Target{}); plugin != "" {
+		reason += " (it needs " + plugin + " in warren:plugins)"
+	}
+	return item.Problem("is rejected by RabbitMQ", reason)
 }
 
 // send sends the requests to a temporary node on the first engine that has the stack's node template, and

@@ -77,7 +77,8 @@ func (c ResourceChange) isDisruptive() bool {
 
 // isBookkeeping reports whether the change only concerns a container with which a deployment does its work.
 func (c ResourceChange) isBookkeeping() bool {
-	return c.Role == topology.RoleJoinJob || c.Role == topology.RoleReconcileJob || c.Role == topology.RoleTemplate
+	return c.Role == topology.RoleJoinJob || c.Role == topology.RoleReconcileJob ||
+		c.Role == topology.RoleTemplate
 }
 
 // changesFile returns the path of the file to which the Pulumi program writes the changes to the definitions.
@@ -131,8 +132,8 @@ func (p previewResult) diagnostics() (text string) {
 	return text
 }
 
-// messages returns the distinct diagnostics with the given severities. It omits Pulumi's remark on where it has
-// found a plugin.
+// messages returns the distinct diagnostics with the given severities. It omits Pulumi's remark on where it
+// has found a plugin.
 func (p previewResult) messages(severities ...string) (messages []string) {
 	for _, d := range object(p).list("diagnostics") {
 		message := strings.TrimSpace(d.text("message"))

@@ -42,7 +42,8 @@ func (c *Cluster) QueueRates(ctx context.Context) ([]QueueRates, error) {
 	})
 	var rates []QueueRates
 	for _, q := range queues {
-		if r := (QueueRates{q.QueueID, q.Stats.Published.Rate, q.Stats.Delivered.Rate}); r.Published+r.Delivered > 0 {
+		r := QueueRates{q.QueueID, q.Stats.Published.Rate, q.Stats.Delivered.Rate}
+		if r.Published+r.Delivered > 0 {
 			rates = append(rates, r)
 		}
 	}

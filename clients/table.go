@@ -29,21 +29,22 @@ func normalizeTable(headers map[string]any) (amqp.Table, int, error) {
 	if len(headers) == 0 {
 		return nil, 4, nil
 	}
-	return normalizeMap(headers, 0)
+	return normalizeMap(reflect.ValueOf(headers), 0)
 }
 
-func normalizeMap(headers map[string]any, depth int) (amqp.Table, int, error) {
-	if err := checkNesting(len(headers), depth); err != nil {
+func normalizeMap(headers reflect.Value, depth int) (amqp.Table, int, error) {
+	if err := checkNesting(headers.Len(), depth); err != nil {
 		return nil, 0, err
 	}
-	result := make(amqp.Table, len(headers))
+	result := make(amqp.Table, headers.Len())
 	size := 4 // the length prefix
-	for name, value := range headers {
+	for key, value := range headers.Seq2() {
+		name := key.String()
 		if len(name) > maxShortString {
 			return nil, 0, fmt.Errorf("the name %.20q... is %d bytes long, but the maximum is %d",
 				name, len(name), maxShortString)
 		}
-		v, n, err := normalizeField(value, depth)
+		v, n, err := normalizeField(value.Interface(), depth)
 		if err != nil {
 			return nil, 0, fmt.Errorf("%q: %w", name, err)
 		}
@@ -53,14 +54,14 @@ func normalizeMap(headers map[string]any, depth int) (amqp.Table, int, error) {
 	return result, size, nil
 }
 
-func normalizeArray(values []any, depth int) ([]any, int, error) {
-	if err := checkNesting(len(values), depth); err != nil {
+func normalizeArray(values reflect.Value, depth int) ([]any, int, error) {
+	if err := checkNesting(values.Len(), depth); err != nil {
 		return nil, 0, err
 	}
-	result := make([]any, len(values))
+	result := make([]any, values.Len())
 	size := 4 // the length prefix
-	for i, value := range values {
-		v, n, err := normalizeField(value, depth)
+	for i := range result {
+		v, n, err := normalizeField(values.Index(i).Interface(), depth)
 		if err != nil {
 			return nil, 0, fmt.Errorf("element %d: %w", i, err)
 		}
@@ -107,42 +108,20 @@ func normalizeField(value any, depth int) (any, int, error) {
 		return v, 9, checkFinite(v)
 	case string:
 		return v, 5 + len(v), nil
-	case []byte:
-		return append([]byte(nil), v...), 5 + len(v), nil
 	case time.Time:
 		return v, 9, nil
 	case amqp.Decimal:
 		return v, 6, nil
-	case amqp.Table:
-		return withTypeTag(normalizeMap(v, depth+1))
-	case map[string]any:
-		return withTypeTag(normalizeMap(v, depth+1))
-	case []any:
-		return withTypeTag(normalizeArray(v, depth+1))
-	default:
-		return normalizeCollection(reflect.ValueOf(value), depth)
 	}
-}
-
-// normalizeCollection is normalizeField for other slices, and for other maps with string keys.
-func normalizeCollection(v reflect.Value, depth int) (any, int, error) {
-	switch {
+	switch v := reflect.ValueOf(value); {
 	case v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8:
-		return normalizeField(v.Bytes(), depth)
+		return append([]byte(nil), v.Bytes()...), 5 + v.Len(), nil
 	case v.Kind() == reflect.Slice:
-		values := make([]any, v.Len())
-		for i := range values {
-			values[i] = v.Index(i).Interface()
-		}
-		return normalizeField(values, depth)
+		return withTypeTag(normalizeArray(v, depth+1))
 	case v.Kind() == reflect.Map && v.Type().Key().Kind() == reflect.String:
-		table := make(map[string]any, v.Len())
-		for key, value := range v.Seq2() {
-			table[key.String()] = value.Interface()
-		}
-		return normalizeField(table, depth)
+		return withTypeTag(normalizeMap(v, depth+1))
 	default:
-		return nil, 0, fmt.Errorf("type %s cannot be encoded in AMQP 0-9-1", v.Type())
+		return nil, 0, fmt.Errorf("type %T cannot be encoded in AMQP 0-9-1", value)
 	}
 }
 

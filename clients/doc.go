@@ -8,7 +8,7 @@
 //
 // These guarantees hold through node failures, network partitions, load balancer restarts and memory alarms.
 //
-// This package is part of Warren's supported API (see docs/go-api.md).
+// This package is part of Warren's supported API (see docs/compatibility.md).
 //
 // # Getting started
 //

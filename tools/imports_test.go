@@ -19,8 +19,7 @@ import (
 )
 
 // mayImport lists, for each top-level directory, the other directories that its packages may import. Every
-// directory except clients, topology and the text utilities may also import internal. docs/architecture.md
-// explains the rules.
+// directory except clients, topology and the text utilities may also import internal.
 var mayImport = map[string][]string{
 	"internal/english": nil,
 	"internal/suggest": nil,

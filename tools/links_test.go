@@ -33,8 +33,28 @@ type repository map[string]string
 func TestLinksToTheDocumentationResolve(t *testing.T) {
 	files := readRepository(t)
 	require.Contains(t, files, "README.md")
-	delete(files, "tools/links_test.go") // The next test contains broken links on purpose.
+	delete(files, "tools/links_test.go") // This file contains broken links on purpose.
 	assert.Empty(t, files.brokenLinks())
+}
+
+// Released commands and deployed agents print these links, so their pages and headings must stay.
+func TestLinksInReleasedMessagesResolve(t *testing.T) {
+	files := readRepository(t)
+	for _, link := range []string{
+		"docs/day-two.md#messages-outside-queues",
+		"docs/day-two.md#replace-a-nodes-data",
+		"docs/hosts.md#move-from-one-machine-to-three-hosts",
+		"docs/hosts.md#replace-a-host",
+		"docs/known-issues.md#a-node-takes-three-minutes-to-stop",
+		"docs/migration.md",
+		"docs/recovery.md#if-the-ca-or-the-secrets-are-lost",
+		"docs/troubleshooting.md#a-node-cannot-be-restarted-safely",
+		"docs/troubleshooting.md#a-queue-is-growing-or-keeps-redelivering",
+		"docs/troubleshooting.md#a-stream-is-listed-but-not-found",
+	} {
+		file, anchor, _ := strings.Cut(link, "#")
+		assert.True(t, files.resolves(file, anchor), link)
+	}
 }
 
 func TestBrokenLinksAreFound(t *testing.T) {
@@ -88,12 +108,17 @@ func (r repository) brokenLinks() []string {
 			if file != "" {
 				target = path.Join(base, file)
 			}
-			if !r.contains(target) || anchor != "" && !slices.Contains(anchors(r[target]), anchor) {
+			if !r.resolves(target, anchor) {
 				broken = append(broken, fmt.Sprintf("%s links to %s", name, link))
 			}
 		}
 	}
 	return broken
+}
+
+// resolves reports whether the target exists, and has a heading with the anchor unless that is empty.
+func (r repository) resolves(target, anchor string) bool {
+	return r.contains(target) && (anchor == "" || slices.Contains(anchors(r[target]), anchor))
 }
 
 // contains reports whether the repository has a file or a directory with the given path.

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-const apiPage = "docs/go-api.md"
+const apiPage = "docs/compatibility.md"
 
 var (
 	// hexWord matches a word that has the length of an abbreviated or a full commit hash.
@@ -36,13 +36,12 @@ func TestCommitHashesAreFound(t *testing.T) {
 	assert.Equal(t, []string{"9074b0c3"}, commitHashes("At `9074b0c3`, 3600000 messages were defaced."))
 }
 
-func TestTheIndexLinksToEveryPage(t *testing.T) {
-	const index = "docs/README.md"
+func TestTheReadmeLinksToEveryPage(t *testing.T) {
 	files := readRepository(t)
-	links := localLinks(files[index])
+	links := localLinks(files["README.md"])
 	for name := range files {
-		if path.Dir(name) == "docs" && path.Ext(name) == ".md" && name != index {
-			assert.Contains(t, links, path.Base(name))
+		if path.Dir(name) == "docs" && path.Ext(name) == ".md" {
+			assert.Contains(t, links, name)
 		}
 	}
 }

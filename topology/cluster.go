@@ -7,7 +7,7 @@
 // after `pulumi up` reads the stack's [Outputs].
 //
 // [Config], [Secrets] and [Outputs], the types and constants for their fields, and [OfficialImage] are part
-// of Warren's supported API (see docs/go-api.md). The rest of this package may change in any release.
+// of Warren's supported API (see docs/compatibility.md). The rest of this package may change in any release.
 package topology
 
 import (

@@ -7,7 +7,7 @@
 //
 // The faults disrupt every client of the cluster, so a protected stack is refused.
 //
-// This package is part of Warren's supported API (see docs/go-api.md).
+// This package is part of Warren's supported API (see docs/compatibility.md).
 package verify
 
 import (

@@ -1,7 +1,7 @@
 // Package metrics exports the statistics of producers and consumers to Prometheus. It is a separate package
 // so that package clients does not depend on client_golang.
 //
-// This package is part of Warren's supported API (see docs/go-api.md).
+// This package is part of Warren's supported API (see docs/compatibility.md).
 package metrics
 
 import (

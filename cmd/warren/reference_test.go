@@ -1,13 +1,11 @@
 package main
 
 import (
-	"cmp"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -19,13 +17,28 @@ import (
 
 var update = flag.Bool("update", false, "regenerate docs/commands.md from the help texts")
 
-const referenceHeader = `# Command reference
+// referenceHeader has ' in place of each backquote.
+const referenceHeader = `# Commands
 
 <!-- Generated from the help texts in cmd/warren. To update it, run: go test ./cmd/warren -update -->
 
-This page lists every ` + "`warren`" + ` command with its flags and examples. The same text is available in the
-terminal with ` + "`warren COMMAND --help`" + `. Every command also has the [global flags](#global-flags).
+Run 'warren COMMAND --help' for the details of a command and of its flags. Every command also has these flags:
 
+%s
+In the JSON output of 'verify', 'soak', 'produce' and 'warren-lab bench', a duration is a number of
+nanoseconds unless its key names a unit, as 'durationSeconds' does.
+
+## Exit statuses
+
+| Status | Meaning |
+|---|---|
+| 0 | Success |
+| 1 | The command has failed or refused, or has found what it checks for, such as drift |
+| 2 | The command line is invalid |
+| 130 | The command was interrupted |
+
+With '--json', a command that fails before it has a result prints an object with the keys 'error' and
+'exitStatus'.
 `
 
 func TestCommandReferenceIsUpToDate(t *testing.T) {
@@ -49,98 +62,53 @@ func TestCommandReferenceIsUpToDate(t *testing.T) {
 		"docs/commands.md is stale: run `go test ./cmd/warren -update`")
 }
 
-// renderReference returns the Markdown reference of all commands, grouped as in the help.
+// renderReference returns a Markdown page with the usage and the examples of all commands, grouped as in the
+// help. It leaves the long descriptions to the help.
 func renderReference(root *cobra.Command) string {
-	var index, sections strings.Builder
+	var page strings.Builder
+	fmt.Fprintf(&page, strings.ReplaceAll(referenceHeader, "'", "`"), flagTable(root.PersistentFlags()))
 	for _, group := range root.Groups() {
-		title := strings.TrimSuffix(group.Title, ":")
-		fmt.Fprintf(&index, "| **%s** | |\n", title)
-		fmt.Fprintf(&sections, "## %s\n\n", title)
+		fmt.Fprintf(&page, "\n## %s\n", strings.TrimSuffix(group.Title, ":"))
 		for _, cmd := range root.Commands() {
-			if cmd.GroupID != group.ID || cmd.Hidden {
-				continue
+			if cmd.GroupID == group.ID && !cmd.Hidden {
+				eachCommand(cmd, func(cmd *cobra.Command) { writeCommandSection(&page, cmd) })
 			}
-			fmt.Fprintf(&index, "| %s | %s |\n", commandLink(cmd), toMarkdown(cmd.Short))
-			eachCommand(cmd, func(cmd *cobra.Command) { writeCommandSection(&sections, cmd) })
 		}
 	}
-
-	var page strings.Builder
-	page.WriteString(referenceHeader)
-	fmt.Fprintf(&page, "| Command | Description |\n|---|---|\n%s\n", &index)
-	page.WriteString("## Global flags\n\n")
-	writeFlagTable(&page, root.PersistentFlags())
-	page.WriteString(
-		"In the JSON output of `verify`, `soak`, `produce` and `warren-lab bench`, a duration is a number of\n" +
-			"nanoseconds unless its key names a unit, as `durationSeconds` does. Benchmark metrics have a `unit`.\n\n")
-	page.WriteString("## Exit statuses\n\n| Status | Meaning |\n|---|---|\n| 0 | Success |\n" +
-		"| 1 | The command has failed or refused, or has found what it checks for, such as drift |\n" +
-		"| 2 | The command line is invalid |\n| 130 | The command was interrupted |\n\n" +
-		"With `--json`, a command that fails before it has a result prints an object with the keys `error` and\n" +
-		"`exitStatus`.\n\n")
-	page.WriteString(sections.String())
-	return strings.TrimSuffix(page.String(), "\n")
-}
-
-func commandLink(cmd *cobra.Command) string {
-	return fmt.Sprintf("[`%s`](#%s)", cmd.CommandPath(), strings.ReplaceAll(cmd.CommandPath(), " ", "-"))
+	return page.String()
 }
 
 func writeCommandSection(page *strings.Builder, cmd *cobra.Command) {
-	isSubcommand := cmd.Parent().HasParent()
-	heading := "###"
-	if isSubcommand {
-		heading = "####"
-	}
-	fmt.Fprintf(page, "%s %s\n\n", heading, cmd.CommandPath())
+	usage, _, _ := strings.Cut(cmd.UseLine(), " [flags]")
+	fmt.Fprintf(page, "\n### `%s`\n\n%s.\n", usage, toMarkdown(cmd.Short))
 
-	for paragraph := range strings.SplitSeq(cmp.Or(cmd.Long, cmd.Short), "\n\n") {
-		if strings.HasPrefix(paragraph, "  ") {
-			fmt.Fprintf(page, "```text\n%s\n```\n\n", unindent(paragraph))
-		} else {
-			fmt.Fprintf(page, "%s\n\n", toMarkdown(paragraph))
+	var flags []string
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			flags = append(flags, "`--"+f.Name+"`")
 		}
+	})
+	if len(flags) > 0 {
+		fmt.Fprintf(page, "Flags: %s.\n", strings.Join(flags, ", "))
 	}
-
-	if cmd.Runnable() {
-		fmt.Fprintf(page, "Usage: `%s`\n\n", cmd.UseLine())
-	}
-	for _, subcommand := range cmd.Commands() {
-		fmt.Fprintf(page, "- %s: %s\n", commandLink(subcommand), toMarkdown(subcommand.Short))
-	}
-	if cmd.HasSubCommands() {
-		page.WriteString("\n")
-	}
-
-	fmt.Fprintf(page, "```sh\n%s\n```\n\n", unindent(cmd.Example))
-	writeFlagTable(page, cmd.LocalFlags())
-	if isSubcommand && cmd.Parent().HasPersistentFlags() {
-		fmt.Fprintf(page, "The flags of %s also apply.\n\n", commandLink(cmd.Parent()))
+	// The examples of a command with subcommands repeat those of its subcommands.
+	if !cmd.HasSubCommands() {
+		fmt.Fprintf(page, "\n```sh\n%s\n```\n", unindent(cmd.Example))
 	}
 }
 
-func writeFlagTable(page *strings.Builder, flags *pflag.FlagSet) {
-	if !flags.HasAvailableFlags() {
-		return
-	}
-	page.WriteString("| Flag | Description |\n|---|---|\n")
+func flagTable(flags *pflag.FlagSet) string {
+	var table strings.Builder
+	table.WriteString("| Flag | Description |\n|---|---|\n")
 	flags.VisitAll(func(f *pflag.Flag) {
-		if f.Hidden {
-			return
-		}
 		placeholder, usage := pflag.UnquoteUsage(f)
 		name := strings.TrimSpace("--" + f.Name + " " + placeholder)
 		if f.Shorthand != "" {
 			name = "-" + f.Shorthand + ", " + name
 		}
-		description := strings.ReplaceAll(toMarkdown(usage), "|", `\|`)
-		zeroValues := []string{"", "0", "0s", "false", "[]"}
-		if !slices.Contains(zeroValues, f.DefValue) {
-			description += fmt.Sprintf(" (default: `%s`)", f.DefValue)
-		}
-		fmt.Fprintf(page, "| `%s` | %s |\n", name, description)
+		fmt.Fprintf(&table, "| `%s` | %s |\n", name, toMarkdown(usage))
 	})
-	page.WriteString("\n")
+	return table.String()
 }
 
 // codeInHelp matches the parts of a help text that are formatted as code in Markdown.
@@ -160,7 +128,7 @@ func toMarkdown(text string) string {
 	})
 }
 
-// unindent removes the two spaces by which the help indents examples and lists.
+// unindent removes the two spaces by which the help indents examples.
 func unindent(text string) string {
 	return strings.ReplaceAll(strings.TrimPrefix(text, "  "), "\n  ", "\n")
 }

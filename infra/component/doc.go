@@ -17,7 +17,7 @@
 // volume.go, node.go, join.go, loadbalancer.go and monitoring.go.
 //
 // In the first deployment, all nodes start at once. Later changes are applied with a rolling restart, as
-// described in docs/architecture.md.
+// described in docs/day-two.md.
 //
-// Apart from [ParseArgs], this package is part of Warren's supported API (see docs/go-api.md).
+// Apart from [ParseArgs], this package is part of Warren's supported API (see docs/compatibility.md).
 package component

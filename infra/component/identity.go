@@ -103,9 +103,9 @@ func keepIdentity(ctx *pulumi.Context, name string, inUse bool) (pulumi.Resource
 		case inUse:
 			return fmt.Errorf("the resource %s is missing from the stack's state, but the cluster still uses its "+
 				"value. Get it back from a backup with `warren restore ARCHIVE --state`, or import an earlier "+
-				"version of the state with `pulumi stack import`. If neither contains it, see \"If the CA or the "+
-				"secrets are lost\" in docs/recovery.md: for example, you get a new CA by deploying once with "+
-				"warren:tls set to off, and then enabling TLS again", name)
+				"version of the state with `pulumi stack import`. If neither contains it, see "+
+				"docs/recovery.md#if-the-ca-or-the-secrets-are-lost. For example, you get a new CA by deploying "+
+				"once with warren:tls set to off, and then enabling TLS again", name)
 		}
 		return nil
 	})

@@ -1,8 +1,10 @@
 package bench
 
 import (
+	"cmp"
 	"encoding/json"
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -16,9 +18,12 @@ import (
 
 var update = flag.Bool("update", false, "regenerate the documentation's tables and plot from results/")
 
-// generatedBlock matches a generated table in a page. The opening comment contains either "summary", or the
-// name of a benchmark and the metrics to show.
+// generatedBlock matches a generated table in a page. The opening comment contains "summary",
+// "machine", or the name of a benchmark and the metrics to show.
 var generatedBlock = regexp.MustCompile(`(<!-- benchmark ([\w/-]+)(?:: (.*))? -->\n)(?s:.*?)(<!-- end -->)`)
+
+// usualConditions is the benchmark whose machine and RabbitMQ series the page states once for all tables.
+const usualConditions = "outage/leader-killed"
 
 func TestDocsShowTheRecordedResults(t *testing.T) {
 	summaryTable, summaryPlot := compareWithStock(t)
@@ -29,11 +34,18 @@ func TestDocsShowTheRecordedResults(t *testing.T) {
 		checkFile(t, path, generatedBlock.ReplaceAllStringFunc(string(text), func(block string) string {
 			match := generatedBlock.FindStringSubmatch(block)
 			opening, name, metrics, closing := match[1], match[2], match[3], match[4]
-			table := summaryTable
-			if name != "summary" {
-				table = resultTable(t, name, strings.Split(metrics, "; "))
+			var content string
+			switch name {
+			case "summary":
+				content = summaryTable
+			case "machine":
+				usual := recordedRun(t, usualConditions)
+				content = fmt.Sprintf("Unless a table says otherwise, it was measured with RabbitMQ %s on %s.\n",
+					usual.Series, usual.Machine)
+			default:
+				content = resultTable(t, name, strings.Split(metrics, "; "))
 			}
-			return opening + "\n" + table + "\n" + closing
+			return opening + "\n" + content + "\n" + closing
 		}))
 	}
 }
@@ -83,7 +95,11 @@ func resultTable(t *testing.T, name string, metrics []string) string {
 	result := run.Benchmarks[0]
 	result.Metrics = shown
 
-	paragraphs := []string{markdownTable(result.Table()), "*" + run.Conditions() + "*\n"}
+	conditions, usual := run.Conditions(), recordedRun(t, usualConditions)
+	if run.Machine.String() == usual.Machine.String() && cmp.Or(run.Series, usual.Series) == usual.Series {
+		conditions = run.Started.Format("Measured on 2 January 2006.")
+	}
+	paragraphs := []string{markdownTable(result.Table()), "*" + conditions + "*\n"}
 	for _, problem := range result.problems() {
 		paragraphs = append(paragraphs, "**Not passed:** "+problem+".\n")
 	}
@@ -100,7 +116,7 @@ func compareWithStock(t *testing.T) (table, svg string) {
 	lines := [][]string{{"Fault", "Warren", "Stock", "Ratio"}}
 	for _, f := range []struct {
 		title, benchmark, metric, rowSuffix string
-		minFaults                           int // for each side, as the README promises
+		minFaults                           int // for each side, as docs/benchmarks.md promises
 	}{
 		{"Leader killed, 1 queue", "outage/leader-killed", direct, "", 9},
 		{"Leader partitioned, 1 queue", "outage/leader-partitioned", direct, "", 9},

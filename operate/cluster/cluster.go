@@ -2,7 +2,7 @@
 // the Docker Engine API, the RabbitMQ management API, and the HAProxy statistics.
 //
 // [Open] and the methods of [Cluster] that use no type from an internal package are part of Warren's
-// supported API (see docs/go-api.md). The rest of this package may change in any release.
+// supported API (see docs/compatibility.md). The rest of this package may change in any release.
 package cluster
 
 import (

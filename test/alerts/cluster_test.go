@@ -134,7 +134,7 @@ func startWebhook(t *testing.T, s *livestack.Stack, name string) (severities <-c
 }
 
 // This test runs the faults named in WARREN_TEST_FAULTS, which is a comma-separated list or "all". Running
-// all faults takes hours. The test logs the rows of the table in docs/monitoring.md.
+// all faults takes hours. The test logs a table of the times after which the alerts have fired.
 //
 //cluster:manual
 func TestFaultsFireTheirAlerts(t *testing.T) {
@@ -162,7 +162,7 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 }
 
 // fireAlerts runs faults on a new stack with the given number of nodes. For each alert, it writes a row of
-// the table in docs/monitoring.md to rows.
+// the table to rows.
 func fireAlerts(t *testing.T, faults []fault.Fault, nodes int, rows *strings.Builder) {
 	out := livestack.New(t, map[string]any{"warren:monitoring": true, "warren:nodes": nodes}).MustUp()
 	c := livetest.Connect(t, out)

@@ -90,15 +90,17 @@ func TestTableIsWrittenAndRead(t *testing.T) {
 	assert.ErrorContains(t, err, "the page must contain")
 }
 
-// docs/message-safety.md must list every message field that a Warren command may change. It must also
+// docs/message-safety.md must list every message field that a Warren command may change. README.md must
 // explain every "refused: REASON" that appears in its table of results.
 func TestDocumentation(t *testing.T) {
-	page, err := os.ReadFile(docsPath)
+	manual, err := os.ReadFile("../../docs/message-safety.md")
 	require.NoError(t, err)
 	for _, field := range permittedDifferences {
-		assert.Contains(t, string(page), strings.TrimPrefix(field, "header "),
-			"the page must list every permitted difference")
+		assert.Contains(t, string(manual), strings.TrimPrefix(field, "header "),
+			"the manual must list every permitted difference")
 	}
+	page, err := os.ReadFile(docsPath)
+	require.NoError(t, err)
 	documented, err := parseTable(string(page))
 	require.NoError(t, err)
 	require.NotEmpty(t, documented)

@@ -40,7 +40,7 @@ func testMigration(t *testing.T, s *stack, series string) {
 	undisturbed := s.runUndisturbed(t, old.broker)
 	// A migration covers all virtual hosts, so the two subtests cannot run at the same time.
 	for _, test := range []struct {
-		// column is the heading of the result's column in the table in docs/message-safety.md.
+		// column is the heading of the result's column in the table in README.md.
 		name, column string
 		play         func(*testing.T, oldCluster, applicationGroup)
 	}{

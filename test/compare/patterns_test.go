@@ -22,7 +22,7 @@ import (
 // can share a virtual host.
 type pattern struct {
 	// name is the prefix of the pattern's queues and exchanges. title is the heading of the pattern's row in
-	// the table in docs/message-safety.md.
+	// the table in README.md.
 	name, title string
 
 	// exchanges maps the name of each exchange to its type.

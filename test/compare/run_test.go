@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var update = flag.Bool("update", false, "write the results into docs/message-safety.md")
+var update = flag.Bool("update", false, "write the results into README.md")
 
 // applicationGroup contains the test applications of one run, which exercises one Warren command, or none
 // if the run is undisturbed. The group has one application for each messaging pattern in patterns_test.go.
@@ -129,7 +129,7 @@ var docsMutex sync.Mutex
 
 // verify compares each application's deliveries with those of the undisturbed run, and summarizes the
 // outcome as a table cell. It then checks those cells against the given column of the table in
-// docs/message-safety.md, or rewrites the column if -update is set. Patterns that are not part of the run
+// README.md, or rewrites the column if -update is set. Patterns that are not part of the run
 // are marked as not applicable.
 func (r applicationGroup) verify(t *testing.T, column string, expected baseline) {
 	t.Helper()

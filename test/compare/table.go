@@ -9,7 +9,7 @@ import (
 // docsPath is the page with the table of test results, which has a row for each messaging pattern and a
 // column for each Warren command. tableBegin and tableEnd are the comments that enclose the table.
 const (
-	docsPath   = "../../docs/message-safety.md"
+	docsPath   = "README.md"
 	tableBegin = "<!-- Generated: tools/cluster-tests ./test/compare -update -->\n\n"
 	tableEnd   = "\n<!-- End of what is generated. -->"
 )

@@ -139,7 +139,7 @@ func DeclareQuorumQueue(t *testing.T, c *cluster.Cluster) fault.Target {
 
 // SyncRaDirectory makes every node flush its list of queue replicas, which RabbitMQ's Raft library Ra calls
 // its directory, to disk. By itself, RabbitMQ does this only half a second after a queue is declared. If a
-// majority is killed before then, the queue's messages are lost (see docs/storage.md).
+// majority is killed before then, the queue's messages can be lost.
 func SyncRaDirectory(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	for _, node := range c.Nodes() {

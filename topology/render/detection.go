@@ -8,12 +8,16 @@ import (
 
 // This file defines how quickly nodes and HAProxy detect a failure, and gives the reason for each value.
 // Other values also affect the length of an outage. HAProxy's retries, queue timeout and hard stop are in
-// haproxy.cfg.tmpl, and the client timeouts are in package clients. docs/outages.md lists all of them.
+// haproxy.cfg.tmpl, and the client timeouts are in package clients.
 //
 // Warren deliberately keeps the defaults of aten, the failure detector of RabbitMQ's Raft library. Aten's
 // poll interval of 5 s is also the time that Raft waits before it repeats an election. With a poll interval
 // of 500 ms, 2,000 queues repeated their elections faster than the nodes could vote, and never recovered
 // from the loss of one node.
+//
+// With thousands of queues, a failover is limited by the one process that writes all votes to Ra's
+// meta.dets, not by the disk. A longer quorum_tick_interval, a higher priority for that process and other
+// scheduler settings do not shorten it measurably, so they keep their defaults too.
 
 // detection contains the timeouts and checks with which the parts of a cluster detect each other's
 // failures.

@@ -16,7 +16,7 @@ func settings(c *topology.Config) []section {
 			"The number of nodes, from 3 to 15 and preferably odd. Alternatively, a list of nodes with the keys "+
 				"`name`, `type`, `amqpPort`, `managementPort` and `host`.", checkNodes),
 		define("image", &c.Image, topology.OfficialImage,
-			"The RabbitMQ [image](#images).",
+			"The RabbitMQ [image](images.md).",
 			imageReference(topology.OfficialImage), checkImageTag),
 		define("haproxyImage", &c.HAProxyImage, topology.OfficialHAProxyImage,
 			"The HAProxy image for the load balancer.",
@@ -131,14 +131,15 @@ func settings(c *topology.Config) []section {
 			checkDiskFreeLimit,
 		).withDefaultText("1.5 times `memoryLimit` or `2GB`, whichever is larger"),
 		define("dataDirectory", &c.DataDirectory, "",
-			"A directory on each host in which the nodes [store their data](storage.md#put-the-data-on-another-disk).",
+			"A directory on each host in which the nodes [store their "+
+				"data](day-two.md#put-the-data-on-another-disk).",
 			checkDataDirectory,
 		).withDefaultText("a Docker volume"),
 		define("connectionMax", &c.ConnectionMax, 0,
 			"The maximum number of AMQP connections per node (not enforced on RabbitMQ 3.10). A higher limit "+
 				"requires [more open files](production.md#open-files).",
 			checkConnectionMax,
-		).withDefaultText("[what fits in memory](#limits-that-follow-from-these-settings)"),
+		).withDefaultText("[what fits in memory](#the-memory-budget)"),
 	}}, {"behaviour", []setting{
 		define("failureDetection", &c.FailureDetection, topology.DetectFast,
 			"How quickly failures are detected. Use `relaxed` for [slow networks](outages.md#slow-networks), "+
@@ -212,7 +213,8 @@ func settings(c *topology.Config) []section {
 			"The [receivers of alerts](monitoring.md#send-notifications). Set it as a secret."),
 	}}, {"accounts", []setting{
 		define("username", &c.Username, "admin", "The administrator's username.", checkUsername),
-		secret("adminPassword", "generated", "The administrator's password. Set it as a [secret](#secrets)."),
+		secret("adminPassword", "generated",
+			"The administrator's password. Set it as a [secret](access.md#change-a-password)."),
 		secret("statsPassword", "generated",
 			"The password for the statistics page and the monitoring UIs. Set it as a secret."),
 		secret("erlangCookie", "generated",

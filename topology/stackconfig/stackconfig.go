@@ -197,7 +197,7 @@ func Warnings(c *topology.Cluster) []string {
 	if c.HasHosts() && !c.HasTLS() {
 		warn("the stack runs on several hosts without TLS. Messages and passwords cross the network in plain " +
 			"text, and anyone who can modify that traffic can run commands on the nodes. Set warren:tls, and " +
-			"restrict access to the ports as described in docs/hosts.md")
+			"restrict access to the ports as described in docs/hosts.md#open-the-firewall")
 	}
 	if !c.HasHosts() && !c.HasTLS() && defaultTLS(c.Config) == topology.TLSRequired {
 		warn("other machines can connect to %s without TLS, because warren:tls is off. Their messages and "+

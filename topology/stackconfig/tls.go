@@ -31,7 +31,7 @@ func CheckTLSDefault(config topology.Config, previous topology.TLS) error {
 	remedy := "set it to the value that it had before, which is optional or required"
 	if previous != "" {
 		remedy = fmt.Sprintf("to keep accepting them, add the line `warren:tls: %q` under config in the stack "+
-			"file. To encrypt their traffic, see \"Enable TLS on a running stack\" in docs/tls.md", previous)
+			"file. To encrypt their traffic, see docs/tls.md#enable-tls-on-a-running-stack", previous)
 	}
 	return topology.Problems{{
 		Key: "tls", Remedy: remedy,

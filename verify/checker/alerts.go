@@ -47,7 +47,7 @@ type AlertExpectation struct {
 
 // These are the deadlines for alerts. Each is the time that the alerting rule waits before it fires, plus a
 // margin. Alerts fire later on an overloaded machine, so the margin is several times the extra delay that
-// was measured on two cores under a tenfold overload. docs/monitoring.md lists the measurements.
+// was measured on two cores under a tenfold overload. TestFaultsFireTheirAlerts repeats the measurement.
 const (
 	// AtOnce is for rules without a waiting period. These were measured to fire after 4 to 7 s.
 	AtOnce = 25 * time.Second

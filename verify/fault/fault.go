@@ -7,7 +7,8 @@
 // finds the faults that a killed process left behind, and [HealAll] heals them.
 //
 // [Fault], [Injector], [Target], [Injection], [Find], [Inject], [ExpectWithin] and [CheckRoutedAround] are
-// part of Warren's supported API (see docs/go-api.md). The rest of this package may change in any release.
+// part of Warren's supported API (see docs/compatibility.md). The rest of this package may change in any
+// release.
 package fault
 
 import (

@@ -87,7 +87,7 @@ var (
 		"RabbitMQQueueWithoutLeader")
 
 	// A node whose disk fails either exits, or stays up without its queues until it is restarted.
-	// docs/storage.md lists the outcome of each fault.
+	// docs/troubleshooting.md#a-disk-has-failed lists the lasting effects.
 	badDisk = checker.AlertExpectation{
 		Must: []checker.RequiredAlert{
 			{Alert: "RabbitMQNodeDown", Alternatives: []string{"RabbitMQBackendServerDown"},
@@ -490,7 +490,7 @@ var overloadFaults = []Fault{
 	{
 		Name:        "leader-oom-killed",
 		Description: "The leader exceeds its container's memory limit, and the kernel kills it.",
-		Expect:      ExpectWithin(5*time.Second, 10*time.Second).WithSlowOnset(), // see docs/outages.md
+		Expect:      ExpectWithin(5*time.Second, 10*time.Second).WithSlowOnset(), // The node stalls first.
 		Alerts:      checker.MayFire("RabbitMQNodeDown", "RabbitMQMemoryAlarm"),
 		Requires:    needsMemoryLimit,
 		Inject:      on(leader, runOutOfMemory),

@@ -22,7 +22,7 @@ import (
 )
 
 // This test kills all nodes at once, moments after a message was confirmed in each of several new queues.
-// RabbitMQ may lose the message in a very new queue (docs/storage.md explains why), but an older queue must
+// RabbitMQ may lose the message in a very new queue (see livetest.SyncRaDirectory), but an older queue must
 // keep it.
 //
 //cluster:long

@@ -1,8 +1,8 @@
 // Package report renders the results of a verification run as a self-contained HTML page, as JSON, as a
 // JUnit file for CI systems, and as a table for the terminal.
 //
-// [Run], [Scenario], [Status], [Print] and [Write] are part of Warren's supported API (see docs/go-api.md).
-// The rest of this package may change in any release.
+// [Run], [Scenario], [Status], [Print] and [Write] are part of Warren's supported API (see
+// docs/compatibility.md). The rest of this package may change in any release.
 package report
 
 import (

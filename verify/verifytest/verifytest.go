@@ -1,6 +1,6 @@
 // Package verifytest runs the failure checks of package verify as Go subtests.
 //
-// This package is part of Warren's supported API (see docs/go-api.md).
+// This package is part of Warren's supported API (see docs/compatibility.md).
 package verifytest
 
 import (

@@ -32,12 +32,15 @@ var mayImport = map[string][]string{
 	"images":           {"topology"},
 	"infra":            {"topology", "definitions", "definitions/live", "agent", "images"},
 	"operate":          {"topology", "definitions", "definitions/live", "clients"},
+	"restore":          {"topology", "definitions/live", "infra", "operate"},
 	"verify":           {"topology", "clients", "operate", "images"},
 	"lab":              {"topology", "clients", "operate", "verify", "infra"},
-	"cmd":              {"topology", "definitions", "definitions/live", "clients", "operate", "verify", "infra"},
-	"examples":         {"clients"},
-	"tools":            nil,
-	"test":             {"topology", "agent", "infra", "operate", "verify", "lab"},
+	"cmd": {
+		"topology", "definitions", "definitions/live", "clients", "operate", "restore", "verify", "infra",
+	},
+	"examples": {"clients"},
+	"tools":    nil,
+	"test":     {"topology", "agent", "infra", "operate", "verify", "lab"},
 }
 
 // belowInternal lists the keys of mayImport that may import only what is listed there. The client library

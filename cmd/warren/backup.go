@@ -12,11 +12,17 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/infra/deploy"
+	"warren/infra/savedstack"
 	"warren/internal/english"
 	"warren/internal/progress"
 	"warren/internal/project"
 	"warren/internal/terminal"
 	"warren/operate/backup"
+	"warren/operate/backup/archive"
+	"warren/operate/backup/keys"
+	"warren/operate/backup/retention"
+	"warren/operate/backup/storage"
+	"warren/restore"
 	"warren/topology"
 )
 
@@ -24,7 +30,7 @@ import (
 type archiveFlags struct {
 	// acceptLoss accepts that stopping a node discards messages.
 	acceptLoss bool
-	key        backup.KeyOptions
+	key        keys.Options
 	// image is the RabbitMQ image with which to open the archive's data.
 	image string
 	// yes skips confirmation prompts.
@@ -39,8 +45,8 @@ func (f *archiveFlags) addKeyFlag(cmd *cobra.Command) {
 }
 
 // openOptions returns the options for reading an archive.
-func (f *archiveFlags) openOptions(cmd *cobra.Command) backup.OpenOptions {
-	return backup.OpenOptions{Key: f.key, Stdin: cmd.InOrStdin(), Progress: progress.To(cmd.ErrOrStderr())}
+func (f *archiveFlags) openOptions(cmd *cobra.Command) archive.OpenOptions {
+	return archive.OpenOptions{Key: f.key, Stdin: cmd.InOrStdin(), Progress: progress.To(cmd.ErrOrStderr())}
 }
 
 // confirm prints text and asks the operator whether to continue. It returns an error unless the operator
@@ -155,7 +161,7 @@ func (o *options) checkBackup(cmd *cobra.Command, name string, flags backupFlags
 	}
 	defer a.Close()
 	describeArchive(cmd.ErrOrStderr(), a)
-	err = a.Rehearse(cmd.Context(), flags.partial, o.restoreOptions(cmd, flags.image))
+	err = restore.Rehearse(cmd.Context(), a, flags.partial, o.restoreOptions(cmd, flags.image))
 	if err != nil || !cmd.Flags().Changed("alert-after") {
 		return err
 	}
@@ -169,22 +175,22 @@ func (o *options) checkBackup(cmd *cobra.Command, name string, flags backupFlags
 
 // openArchive opens an archive, or the cluster's newest archive if name is a directory.
 func (o *options) openArchive(
-	cmd *cobra.Command, name string, openOptions backup.OpenOptions,
-) (*backup.Archive, error) {
-	if !backup.IsDirectory(name) {
-		return backup.Open(cmd.Context(), name, openOptions)
+	cmd *cobra.Command, name string, openOptions archive.OpenOptions,
+) (*archive.Archive, error) {
+	if !storage.IsDirectory(name) {
+		return archive.Open(cmd.Context(), name, openOptions)
 	}
 	c, err := o.open(cmd.Context())
 	if err != nil {
-		return nil, fmt.Errorf("%w\n%s", err, backup.NoClusterAdvice)
+		return nil, fmt.Errorf("%w\n%s", err, retention.NoClusterAdvice)
 	}
 	defer c.Close()
-	return backup.OpenNewest(cmd.Context(), c, name, openOptions)
+	return retention.OpenNewest(cmd.Context(), c, name, openOptions)
 }
 
 // describeArchive prints whether an archive is signed, which stack and nodes it was taken from, and the
 // RabbitMQ image and plugins that a restore would run.
-func describeArchive(out io.Writer, a *backup.Archive) {
+func describeArchive(out io.Writer, a *archive.Archive) {
 	signature := "signed"
 	if !a.Signed {
 		signature = "not signed, so anyone with the public key could have created it"
@@ -223,7 +229,7 @@ func (o *options) archiveOptions(cmd *cobra.Command, flags archiveFlags) backup.
 			if err != nil {
 				return nil, nil, err
 			}
-			return s.Save(ctx)
+			return savedstack.Save(ctx, s)
 		},
 	}
 }
@@ -244,7 +250,7 @@ func (o *options) writeBackup(cmd *cobra.Command, name string, flags backupFlags
 		// Standard output carries the archive, so print the summary to standard error.
 		out = cmd.ErrOrStderr()
 	}
-	saveOptions.PrintManifest = func(m backup.Manifest) error {
+	saveOptions.PrintManifest = func(m archive.Manifest) error {
 		return o.print(out, summarizeManifest(m), func() error {
 			printManifest(out, m)
 			return nil
@@ -259,7 +265,7 @@ func (o *options) writeBackup(cmd *cobra.Command, name string, flags backupFlags
 }
 
 // printManifest prints a summary of what an archive contains and what it omits.
-func printManifest(out io.Writer, m backup.Manifest) {
+func printManifest(out io.Writer, m archive.Manifest) {
 	fmt.Fprintf(out, "The archive contains %s in %s of stack %s, as of %s: %s from %s.\n",
 		english.Plural(m.Messages(), "message"), english.Plural(len(m.Queues), "queue"), m.Stack,
 		m.Began.Format(timeLayout), english.Bytes(m.Bytes),

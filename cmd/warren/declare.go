@@ -11,7 +11,7 @@ import (
 
 	"warren/definitions"
 	"warren/definitions/live"
-	"warren/infra/deploy"
+	"warren/infra/stackfile"
 	"warren/internal/observe"
 	"warren/internal/progress"
 	"warren/internal/terminal"
@@ -138,7 +138,7 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 // stackFiles returns the paths of the stack's definitions files. The stack file takes precedence over the
 // last deployment, so that a user who has moved to a newly listed file is not taken for removed.
 func (o *options) stackFiles(outputs topology.Outputs) []string {
-	if files, isSet := deploy.DefinitionsFiles(".", outputs.Stack); isSet && o.outputsFile == "" {
+	if files, isSet := stackfile.DefinitionsFiles(".", outputs.Stack); isSet && o.outputsFile == "" {
 		outputs.Application = files
 	}
 	return live.StackFiles(outputs)

@@ -14,13 +14,14 @@ import (
 	"github.com/spf13/pflag"
 
 	"warren/infra/deploy"
+	"warren/infra/scaffold"
 	"warren/internal/project"
 	"warren/internal/terminal"
 	"warren/topology"
 )
 
 func newInit(opts *options) *cobra.Command {
-	var choices deploy.Choices
+	var choices scaffold.Choices
 	var yes bool
 	// The flags that fill in choices have their own set, so that the command can tell whether any of them was
 	// given.
@@ -75,7 +76,7 @@ secrets or import a state before the first deployment.`,
 						project.StackFile(stack))
 				}
 			} else {
-				if err := deploy.CheckDirectory("."); err != nil {
+				if err := scaffold.CheckDirectory("."); err != nil {
 					return err
 				}
 				if !yes && terminal.Is(os.Stdin) {
@@ -83,7 +84,7 @@ secrets or import a state before the first deployment.`,
 						return err
 					}
 				}
-				files, err := deploy.Create(ctx, ".", stack, choices, cmd.ErrOrStderr())
+				files, err := scaffold.Create(ctx, ".", stack, choices, cmd.ErrOrStderr())
 				if err != nil {
 					return err
 				}
@@ -124,7 +125,8 @@ func stackFlag(stack string) string {
 
 // promptForChoices prompts for each choice whose flag was not given, and stores the answers in choices.
 func promptForChoices(
-	ctx context.Context, in io.Reader, out io.Writer, choices *deploy.Choices, isFlagSet func(flag string) bool,
+	ctx context.Context, in io.Reader, out io.Writer, choices *scaffold.Choices,
+	isFlagSet func(flag string) bool,
 ) error {
 	scanner := bufio.NewScanner(in)
 	// prompt returns the user's answer, or "" without prompting if the flag was given.
@@ -170,7 +172,7 @@ func promptForChoices(
 			choices.TLS = topology.TLSOff
 		}
 	case answer != "":
-		// The answer can be a mode such as "optional". deploy.Create rejects invalid modes.
+		// The answer can be a mode such as "optional". scaffold.Create rejects invalid modes.
 		choices.TLS = topology.TLS(answer)
 	}
 

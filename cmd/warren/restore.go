@@ -9,10 +9,13 @@ import (
 
 	"warren/definitions/live"
 	"warren/infra/deploy"
+	"warren/infra/savedstack"
 	"warren/internal/progress"
 	"warren/internal/terminal"
-	"warren/operate/backup"
+	"warren/operate/backup/archive"
 	"warren/operate/cluster"
+	"warren/restore"
+	"warren/restore/recovery"
 	"warren/topology"
 )
 
@@ -76,7 +79,7 @@ them, or else random passwords.`,
 			if flags.again && len(flags.queues) == 0 {
 				return usageErrorf("--again needs --queue")
 			}
-			isDefinitions, err := backup.AreDefinitions(files)
+			isDefinitions, err := archive.AreDefinitions(files)
 			if err != nil {
 				return err
 			}
@@ -87,7 +90,7 @@ them, or else random passwords.`,
 			if isDefinitions {
 				return opts.withCluster(opts.restoreDefinitions)(cmd, files)
 			}
-			a, err := backup.Open(cmd.Context(), files[0], flags.openOptions(cmd))
+			a, err := archive.Open(cmd.Context(), files[0], flags.openOptions(cmd))
 			if err != nil {
 				return err
 			}
@@ -135,8 +138,8 @@ func (f restoreFlags) confirmTrust(cmd *cobra.Command, risks ...string) error {
 }
 
 // unpackProject shows what an archive adds to the project, and writes the files that are missing.
-func unpackProject(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
-	unpackPlan, err := deploy.PlanUnpack(cmd.Context(), ".", a.Stack, a.StackFiles(), flags.hosts)
+func unpackProject(cmd *cobra.Command, a *archive.Archive, flags restoreFlags) error {
+	unpackPlan, err := savedstack.PlanUnpack(cmd.Context(), ".", a.Stack, a.StackFiles(), flags.hosts)
 	if err != nil {
 		return err
 	}
@@ -167,9 +170,9 @@ func openForRestore(cmd *cobra.Command, stack string, lost bool) (*deploy.Stack,
 }
 
 // restoreStack writes the project files that are missing, and restores the whole stack from the archive.
-func (o *options) restoreStack(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
+func (o *options) restoreStack(cmd *cobra.Command, a *archive.Archive, flags restoreFlags) error {
 	// An archive only has the short name, so the organization comes from --stack or from the selection.
-	if err := a.CheckStack(o.stack); err != nil {
+	if err := restore.CheckStack(a, o.stack); err != nil {
 		if cmd.Flags().Changed("stack") {
 			return err
 		}
@@ -183,13 +186,13 @@ func (o *options) restoreStack(cmd *cobra.Command, a *backup.Archive, flags rest
 	if err != nil {
 		return err
 	}
-	target, err := stack.LockForRestore(cmd.Context())
+	target, err := restore.Lock(cmd.Context(), stack)
 	if err != nil {
 		return err
 	}
 	defer target.Close()
 	if !flags.state {
-		return a.RestoreStack(cmd.Context(), target, o.restoreOptions(cmd, ""))
+		return restore.Stack(cmd.Context(), a, target, o.restoreOptions(cmd, ""))
 	}
 	if err := target.RestoreState(cmd.Context(), a.StackFiles()); err != nil {
 		return err
@@ -198,8 +201,8 @@ func (o *options) restoreStack(cmd *cobra.Command, a *backup.Archive, flags rest
 	return nil
 }
 
-func (o *options) restoreOptions(cmd *cobra.Command, image string) backup.RestoreOptions {
-	return backup.RestoreOptions{
+func (o *options) restoreOptions(cmd *cobra.Command, image string) restore.Options {
+	return restore.Options{
 		Stack:     o.stack,
 		Component: o.cluster,
 		Image:     image,
@@ -208,16 +211,16 @@ func (o *options) restoreOptions(cmd *cobra.Command, image string) backup.Restor
 	}
 }
 
-// restorePrinter implements [backup.Printer]. It prints the report, which accounts for the restored
+// restorePrinter implements [restore.Printer]. It prints the report, which accounts for the restored
 // messages, to standard output, and everything else to standard error.
 type restorePrinter struct {
 	cmd  *cobra.Command
 	opts *options
 }
 
-func (p restorePrinter) PrintManifest(m backup.Manifest) { printManifest(p.cmd.ErrOrStderr(), m) }
+func (p restorePrinter) PrintManifest(m archive.Manifest) { printManifest(p.cmd.ErrOrStderr(), m) }
 
-func (p restorePrinter) PrintReport(r backup.Report) error {
+func (p restorePrinter) PrintReport(r restore.Report) error {
 	return p.opts.printReport(p.cmd.OutOrStdout(), r)
 }
 
@@ -226,15 +229,15 @@ func (p restorePrinter) PrintAddresses(stack string, outputs topology.Outputs) e
 }
 
 // restoreQueues adds the saved messages of the queues named by --queue to the running cluster.
-func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
+func (o *options) restoreQueues(cmd *cobra.Command, a *archive.Archive, flags restoreFlags) error {
 	c, err := o.open(cmd.Context())
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	confirmTrust := func(risk string) error { return flags.confirmTrust(cmd, risk) }
-	selection := backup.QueueSelection{VHost: flags.vhost, Names: flags.queues, Again: flags.again}
-	return a.RestoreQueues(cmd.Context(), c, selection, confirmTrust, o.restoreOptions(cmd, flags.image))
+	selection := restore.QueueSelection{VHost: flags.vhost, Names: flags.queues, Again: flags.again}
+	return restore.Queues(cmd.Context(), a, c, selection, confirmTrust, o.restoreOptions(cmd, flags.image))
 }
 
 // restoreDefinitions declares the contents of definitions files in an empty cluster.
@@ -291,7 +294,7 @@ func (o *options) recoverStack(cmd *cobra.Command, args []string, flags archiveF
 	if err != nil {
 		return err
 	}
-	target, err := stack.LockForRestore(ctx)
+	target, err := restore.Lock(ctx, stack)
 	if err != nil {
 		return err
 	}
@@ -306,11 +309,11 @@ func (o *options) recoverStack(cmd *cobra.Command, args []string, flags archiveF
 	}
 	defer c.Close()
 
-	recoverOptions := backup.RecoverOptions{
+	recoverOptions := recovery.Options{
 		Save: o.archiveOptions(cmd, flags), Restore: o.restoreOptions(cmd, ""),
 	}
 	if len(args) > 0 {
 		recoverOptions.ArchivePath = args[0]
 	}
-	return backup.Recover(ctx, c, target, recoverOptions)
+	return recovery.Recover(ctx, c, target, recoverOptions)
 }

@@ -12,26 +12,27 @@ import (
 	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/internal/terminal"
-	"warren/operate/backup"
+	"warren/operate/backup/archive"
+	"warren/restore"
 )
 
 // manifestSummary describes an archive in the output of --json, independently of the archive format.
 type manifestSummary struct {
-	ID              string         `json:"id"`
-	Stack           string         `json:"stack"`
-	StartedAt       time.Time      `json:"startedAt"`
-	FinishedAt      time.Time      `json:"finishedAt"`
-	WarrenVersion   string         `json:"warrenVersion"`
-	RabbitMQVersion string         `json:"rabbitmqVersion"`
-	Image           string         `json:"image"`
-	SizeBytes       int64          `json:"sizeBytes"`
-	Nodes           []string       `json:"nodes"`
-	Queues          []backup.Queue `json:"queues"`
-	MissingQueues   []plan.QueueID `json:"missingQueues,omitempty"`
-	Omissions       []string       `json:"omissions,omitempty"`
+	ID              string          `json:"id"`
+	Stack           string          `json:"stack"`
+	StartedAt       time.Time       `json:"startedAt"`
+	FinishedAt      time.Time       `json:"finishedAt"`
+	WarrenVersion   string          `json:"warrenVersion"`
+	RabbitMQVersion string          `json:"rabbitmqVersion"`
+	Image           string          `json:"image"`
+	SizeBytes       int64           `json:"sizeBytes"`
+	Nodes           []string        `json:"nodes"`
+	Queues          []archive.Queue `json:"queues"`
+	MissingQueues   []plan.QueueID  `json:"missingQueues,omitempty"`
+	Omissions       []string        `json:"omissions,omitempty"`
 }
 
-func summarizeManifest(m backup.Manifest) manifestSummary {
+func summarizeManifest(m archive.Manifest) manifestSummary {
 	return manifestSummary{
 		ID: m.ID, Stack: m.Stack, StartedAt: m.Began, FinishedAt: m.Ended,
 		WarrenVersion: m.Warren, RabbitMQVersion: m.RabbitMQ, Image: m.Image, SizeBytes: m.Bytes,
@@ -40,9 +41,9 @@ func summarizeManifest(m backup.Manifest) manifestSummary {
 }
 
 // printReport prints the result of a restore.
-func (o *options) printReport(out io.Writer, r backup.Report) error {
+func (o *options) printReport(out io.Writer, r restore.Report) error {
 	printed := struct {
-		backup.Report
+		restore.Report
 		Manifest manifestSummary `json:"manifest"` // This field hides the report's own manifest.
 	}{r, summarizeManifest(r.Manifest)}
 	return o.print(out, printed, func() error {
@@ -60,7 +61,7 @@ func (o *options) printReport(out io.Writer, r backup.Report) error {
 
 // printCounts prints a table of the queues that have messages, followed by their notes and problems. Once
 // the table has maxRows rows, it omits queues that were restored in full and have no remarks.
-func printCounts(out io.Writer, counts []backup.Count) error {
+func printCounts(out io.Writer, counts []restore.Count) error {
 	const maxRows = 50
 	var rows, remarks []string
 	var emptyQueues, omittedQueues int

@@ -10,6 +10,7 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/infra/preflight"
+	"warren/infra/rollout"
 	"warren/internal/agentbinary"
 	"warren/internal/engine"
 	"warren/internal/tempnode"
@@ -192,7 +193,7 @@ func (d *deployment) declareFinalCheck(ctx *pulumi.Context, lastStep *pulumi.Sta
 		if ctx.DryRun() || ctx.RunningWithMocks() || os.Getenv(topology.RestoringVariable) == "1" {
 			return nil
 		}
-		err := d.Live.AwaitWhole(d.waitCtx, d.Engines, d.Topology, d.showWarning(ctx))
+		err := rollout.AwaitWhole(d.waitCtx, d.Live, d.Engines, d.Topology, d.showWarning(ctx))
 		if err == nil {
 			return nil
 		}
@@ -217,7 +218,7 @@ func (d *deployment) checkLeavingNodes(ctx *pulumi.Context) error {
 	if len(leaving) == 0 || ctx.DryRun() {
 		return nil
 	}
-	if err := d.Live.AwaitDisposable(d.waitCtx, d.Engines, d.Topology, leaving...); err != nil {
+	if err := rollout.AwaitDisposable(d.waitCtx, d.Live, d.Engines, d.Topology, leaving...); err != nil {
 		return d.fail(ctx, d.cluster, fmt.Errorf("%w. Deploy again, without --target or --exclude", err))
 	}
 	return nil

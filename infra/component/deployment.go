@@ -15,6 +15,7 @@ import (
 	"warren/definitions"
 	"warren/definitions/live"
 	"warren/infra/preflight"
+	"warren/infra/rollout"
 	"warren/internal/agentbinary"
 	"warren/internal/disruption"
 	"warren/internal/engine"
@@ -405,7 +406,7 @@ func (d *deployment) prepare(ctx *pulumi.Context) error {
 	if ctx.DryRun() || len(d.Live.Unreachable) > 0 {
 		return nil
 	}
-	return d.Live.CancelReconcile(ctx.Context(), d.Engines)
+	return rollout.CancelReconcile(ctx.Context(), d.Live, d.Engines)
 }
 
 // agentBinaries returns the agent binary for each host. An unreachable host gets the binary of another host,

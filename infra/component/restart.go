@@ -8,6 +8,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
+	"warren/infra/rollout"
 	"warren/internal/datadir"
 	"warren/internal/engine"
 	"warren/internal/observe"
@@ -55,10 +56,10 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 			}
 			guard = nodeGuard
 		}
-		if err := a.Live.RepairBeforeStop(ctx, a.Engines, cluster, a.group, a.node); err != nil {
+		if err := rollout.RepairBeforeStop(ctx, a.Live, a.Engines, cluster, a.group, a.node); err != nil {
 			warn.Printf("the stopped replicas could not be repaired before the restart of %s: %v", a.node.Name, err)
 		}
-		err := a.Live.AwaitSafeToStop(ctx, a.Engines, oldEngine, cluster, a.group, a.node, guard, warn)
+		err := rollout.AwaitSafeToStop(ctx, a.Live, a.Engines, oldEngine, cluster, a.group, a.node, guard, warn)
 		if err != nil {
 			return err
 		}
@@ -100,7 +101,7 @@ func (a nodeArgs) stopForMove(ctx context.Context, oldEngine *engine.Client, war
 	if err != nil {
 		return err
 	}
-	err = a.Live.AwaitDisposable(ctx, a.Engines, a.Topology, a.node.Name)
+	err = rollout.AwaitDisposable(ctx, a.Live, a.Engines, a.Topology, a.node.Name)
 	if err == nil {
 		return nil
 	}

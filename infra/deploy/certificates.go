@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"warren/infra/pulumistate"
 	"warren/internal/project"
 	"warren/topology"
 	"warren/topology/certificate"
@@ -18,25 +19,25 @@ import (
 // Authority returns the CA that Warren generated for the stack, which is stored in the Pulumi state. It
 // returns nil if there is no such CA, and fails while the stack is being deployed.
 func (s *Stack) Authority(ctx context.Context) (*certificate.Authority, error) {
-	if err := s.removeStaleLocks(ctx); err != nil {
+	if err := s.RemoveStaleLocks(ctx); err != nil {
 		return nil, err
 	}
-	text, err := s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack", s.reference)
+	text, err := s.ExportWithSecrets(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("the state of stack %s cannot be read: %w", s.name, err)
+		return nil, err
 	}
-	st, err := parseState(text)
+	st, err := pulumistate.Parse(text)
 	if err != nil {
 		return nil, err
 	}
 	// The CA is stored in a stash, which is a Pulumi resource that only holds a value in the state.
-	for _, stash := range st.ofType(stashType) {
+	for _, stash := range st.OfType(pulumistate.StashType) {
 		// A CA that has been replaced stays in the state until a deployment succeeds.
-		if !strings.HasSuffix(stash.text("urn"), "::"+topology.AuthorityResource) || stash["delete"] == true {
+		if !strings.HasSuffix(stash.Text("urn"), "::"+topology.AuthorityResource) || stash["delete"] == true {
 			continue
 		}
 		var stored struct{ Certificate, Key string }
-		plaintext := stash.object("outputs").object("output").text("plaintext")
+		plaintext := stash.Object("outputs").Object("output").Text("plaintext")
 		// The parse error is not included in the message, because it may quote the private key.
 		if err := json.Unmarshal([]byte(plaintext), &stored); err != nil {
 			return nil, fmt.Errorf("the CA in the state of stack %s cannot be read", s.name)
@@ -54,15 +55,15 @@ func (s *Stack) OperatorCertificate(ctx context.Context) (certificate.Pair, erro
 	if err != nil {
 		return certificate.Pair{}, err
 	}
-	secrets, err := s.decryptSecrets(ctx, file)
+	secrets, err := s.DecryptSecrets(ctx, file)
 	if err != nil {
 		return certificate.Pair{}, err
 	}
 	// value returns a setting. It prefers an encrypted value, whose key may be in Warren's namespace, in the
 	// project's namespace or in neither.
 	value := func(name string) string {
-		return cmp.Or(secrets[stackconfig.Namespace+name], secrets[s.settings.project+":"+name], secrets[name],
-			s.settings.get(name))
+		return cmp.Or(secrets[stackconfig.Namespace+name], secrets[s.settings.Project+":"+name], secrets[name],
+			s.settings.Get(name))
 	}
 	return certificate.Pair{Chain: value(certificate.CertificateSetting),
 		Key: value(certificate.PrivateKeySetting)}, nil

@@ -11,9 +11,9 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/moby/moby/client"
-
 	"warren/infra/preflight"
+	"warren/infra/pulumistate"
+	"warren/infra/stackfile"
 	"warren/internal/atomicfile"
 	"warren/internal/datadir"
 	"warren/internal/engine"
@@ -43,7 +43,7 @@ func (s *Stack) directoryRecordFile() string { return filepath.Join(s.workDir, "
 // recordDirectories saves the list of the data directories that the Pulumi state st refers to in
 // directoryRecordFile, before the stack is destroyed. It returns them together with any that an interrupted
 // destroy recorded for the same owner.
-func (s *Stack) recordDirectories(st state) (directoryRecord, error) {
+func (s *Stack) recordDirectories(st pulumistate.State) (directoryRecord, error) {
 	var record directoryRecord
 	text, err := os.ReadFile(s.directoryRecordFile())
 	if err == nil {
@@ -52,7 +52,7 @@ func (s *Stack) recordDirectories(st state) (directoryRecord, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return record, fmt.Errorf("reading %s: %w", s.directoryRecordFile(), err)
 	}
-	if owner := st.lastDeployment().Owner; owner != "" && owner != record.Owner {
+	if owner := st.LastDeployment().Owner; owner != "" && owner != record.Owner {
 		record = directoryRecord{Owner: owner}
 	}
 	for _, directory := range s.directoriesIn(st) {
@@ -76,11 +76,11 @@ func (s *Stack) recordDirectories(st state) (directoryRecord, error) {
 // directoriesIn returns the data directories that a Pulumi state refers to, both in the labels of its
 // containers and in the stack's outputs. These two sources can differ after an interrupted deployment. The
 // result may contain duplicates.
-func (s *Stack) directoriesIn(st state) []nodeDirectory {
+func (s *Stack) directoriesIn(st pulumistate.State) []nodeDirectory {
 	var directories []nodeDirectory
-	hosts := st.lastDeployment().Hosts
+	hosts := st.LastDeployment().Hosts
 	add := func(hostName, directory, image string) {
-		host := topology.Host{Engine: s.settings.values[engineKey]}
+		host := topology.Host{Engine: s.settings.Values[stackfile.EngineKey]}
 		if i := slices.IndexFunc(hosts, func(h topology.Host) bool { return h.Name == hostName }); i >= 0 {
 			host = hosts[i]
 		}
@@ -88,17 +88,17 @@ func (s *Stack) directoriesIn(st state) []nodeDirectory {
 			directories = append(directories, nodeDirectory{host, directory, image})
 		}
 	}
-	for _, container := range st.ofType(containerType) {
-		inputs := container.object("inputs")
-		for _, label := range inputs.list("labels") {
-			if label.text("label") == topology.LabelDataDirectory {
-				add(container.host(), label.text("value"), inputs.text("image"))
+	for _, container := range st.OfType(pulumistate.ContainerType) {
+		inputs := container.Object("inputs")
+		for _, label := range inputs.List("labels") {
+			if label.Text("label") == topology.LabelDataDirectory {
+				add(container.Host(), label.Text("value"), inputs.Text("image"))
 			}
 		}
 	}
-	for _, outputs := range st.outputs() {
-		for _, node := range outputs.list("nodes") {
-			add(node.text("host"), node.text("dataDirectory"), s.settings.images()[0])
+	for _, outputs := range st.Outputs() {
+		for _, node := range outputs.List("nodes") {
+			add(node.Text("host"), node.Text("dataDirectory"), s.settings.Images()[0])
 		}
 	}
 	return directories
@@ -110,13 +110,13 @@ func (s *Stack) deleteDirectories(ctx context.Context, record directoryRecord) e
 	if len(record.Directories) == 0 {
 		return nil
 	}
-	st, err := s.exportState(ctx)
+	st, err := s.ExportState(ctx)
 	if err != nil {
 		return err
 	}
 	// If volumes remain, extra Pulumi flags limited the destroy to some resources. Keep the directories in
 	// that case.
-	if len(st.ofType(volumeType)) > 0 {
+	if len(st.OfType(pulumistate.VolumeType)) > 0 {
 		return nil
 	}
 	var deleted []preflight.ObjectKey
@@ -156,56 +156,4 @@ func deleteOwnedDirectories(ctx context.Context, d nodeDirectory, owner string) 
 	}
 	defer docker.Close()
 	return datadir.Host{Docker: docker, Image: d.Image, Owner: owner}.DeleteAll(ctx, path.Dir(d.Path))
-}
-
-// checkDirectoriesForRestore checks, before a restore, that a data directory can be created for each node
-// that has no volume. Nodes that have a volume need no check, because the restore deletes their directories
-// together with their volumes.
-func checkDirectoriesForRestore(ctx context.Context, c *topology.Cluster, engines engine.Group) error {
-	var problems []error
-	for _, n := range c.Nodes {
-		request := datadir.Request{Volume: c.VolumeName(n), Directory: c.DataDirectoryOf(n)}
-		if request.Directory == "" {
-			continue
-		}
-		hasVolume, err := engines.On(n.Host).HasVolume(ctx, request.Volume)
-		if err != nil {
-			return err
-		}
-		if hasVolume {
-			continue
-		}
-		if _, err := (datadir.Host{Docker: engines.On(n.Host), Image: c.Image}).Plan(ctx, request); err != nil {
-			problems = append(problems, fmt.Errorf("%s%s: %w", n.Name, preflight.OnHost(n.Host), err))
-		}
-	}
-	if len(problems) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%w\nNothing was changed. If the stack's own data directories are intact, `warren up` "+
-		"starts the nodes with that data, and no restore is needed", errors.Join(problems...))
-}
-
-// deleteDirectoriesOfVolume deletes the data directories that are recorded in a node's volume. It first
-// removes the containers that use the volume.
-func deleteDirectoriesOfVolume(ctx context.Context, host datadir.Host, volume string) error {
-	directories, err := host.Directories(ctx, volume)
-	if err != nil || len(directories) == 0 {
-		return err
-	}
-	containers, err := host.Docker.Containers(ctx, client.Filters{}.Add("volume", volume))
-	if err != nil {
-		return err
-	}
-	for _, c := range containers {
-		if err := host.Docker.Remove(ctx, c.ID); err != nil {
-			return err
-		}
-	}
-	for _, directory := range directories {
-		if err := host.Delete(ctx, directory); err != nil {
-			return fmt.Errorf("deleting %s: %w", directory, err)
-		}
-	}
-	return nil
 }

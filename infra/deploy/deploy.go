@@ -1,8 +1,8 @@
 // Package deploy previews, deploys and destroys stacks with Pulumi. Every step can safely be repeated.
 //
 // It does the work that the Pulumi program cannot do by itself: it provides the images, cleans up after a
-// killed run, repairs a damaged state, and removes lost hosts from the state. For its checks it uses
-// package preflight, as the program does.
+// killed run, and decides when a damaged state or a lost host needs an edit by package pulumistate. For its
+// checks it uses package preflight, as the program does.
 //
 // It also keeps the working tree clean. Pulumi writes the salt for a stack's secrets into
 // Pulumi.<stack>.yaml, which is under version control. Because the stack's state contains the salt as well,
@@ -25,6 +25,9 @@ import (
 	"sync"
 	"time"
 
+	"warren/infra/pulumistate"
+	"warren/infra/scaffold"
+	"warren/infra/stackfile"
 	"warren/internal/progress"
 	"warren/internal/project"
 	"warren/internal/release"
@@ -78,7 +81,7 @@ type Stack struct {
 	// usesFallback reports whether backend is the directory that Warren provides for users without a login.
 	usesFallback bool
 	// settings contains the stack's settings, with the overrides in opts.Config applied.
-	settings settings
+	settings stackfile.Settings
 	// progress prints to opts.Stderr.
 	progress progress.Func
 	// hasImages is true once EnsureImages has succeeded.
@@ -92,7 +95,7 @@ type Stack struct {
 }
 
 // Activate sets up this process to run Pulumi on the project in dir or in a parent of dir; see
-// [project.Activate]. For a project written by [Create], it first downloads Pulumi if necessary, and
+// [project.Activate]. For a project written by [scaffold.Create], it first downloads Pulumi if necessary, and
 // reports that to out. It returns the project directory and the environment variables that Pulumi needs.
 func Activate(
 	ctx context.Context, dir string, out io.Writer,
@@ -105,7 +108,7 @@ func Activate(
 		if err := project.EnsurePulumi(ctx, out); err != nil {
 			return root, nil, err
 		}
-		if err := writeSupportFiles(root); err != nil {
+		if err := scaffold.WriteSupportFiles(root); err != nil {
 			return root, nil, err
 		}
 	}
@@ -113,23 +116,10 @@ func Activate(
 	return root, env, err
 }
 
-// stackReference matches the forms in which Pulumi accepts the name of a stack. It excludes parts such as
-// "..", because a directory is named after the stack.
-var stackReference = regexp.MustCompile(`^([\w-][\w.-]*/){0,2}[\w-][\w.-]*$`)
-
-// checkReference returns an error unless reference is the short or qualified name of a stack.
-func checkReference(reference string) error {
-	if !stackReference.MatchString(reference) {
-		return fmt.Errorf("%q is not a valid stack name: use STACK, ORGANIZATION/STACK or "+
-			"ORGANIZATION/PROJECT/STACK, with only letters, digits, hyphens, underscores and periods", reference)
-	}
-	return nil
-}
-
 // Open activates the project in dir or in a parent of dir, and returns a stack. reference is the name of the
 // stack, which may be qualified with an organization, or with an organization and a project.
 func Open(ctx context.Context, dir, reference string, opts Options) (*Stack, error) {
-	if err := checkReference(reference); err != nil {
+	if err := project.CheckReference(reference); err != nil {
 		return nil, err
 	}
 	if err := checkFlags(opts.PulumiFlags); err != nil {
@@ -159,7 +149,7 @@ func Open(ctx context.Context, dir, reference string, opts Options) (*Stack, err
 		usesFallback: project.UsesFallbackBackend(ctx, root),
 		progress:     progress.To(opts.Stderr),
 	}
-	s.settings, err = readSettings(root, name, opts.Config)
+	s.settings, err = stackfile.Read(root, name, opts.Config)
 	return s, err
 }
 
@@ -209,10 +199,10 @@ func (s *Stack) otherStacks(ctx context.Context) ([]string, error) {
 
 // Init selects the stack in Pulumi. If the stack does not exist, Init creates it without resources.
 func (s *Stack) Init(ctx context.Context) error {
-	if err := s.prepareFiles(); err != nil {
+	if err := s.PrepareFiles(); err != nil {
 		return err
 	}
-	if err := s.selectStack(ctx); !errors.Is(err, errNoStack) {
+	if err := s.selectStack(ctx); !errors.Is(err, ErrNoStack) {
 		return err
 	}
 	if err := s.create(ctx); err != nil {
@@ -256,13 +246,13 @@ func (s *Stack) Up(ctx context.Context) error {
 
 // up is [Stack.Up] without the check for an unfinished restore, so that a restore can deploy the stack.
 func (s *Stack) up(ctx context.Context) error {
-	if err := s.prepareFiles(); err != nil {
+	if err := s.PrepareFiles(); err != nil {
 		return err
 	}
-	if err := s.checkDockerContext(); err != nil {
+	if err := s.CheckDockerContext(); err != nil {
 		return err
 	}
-	if err := s.removeStaleLocks(ctx); err != nil {
+	if err := s.RemoveStaleLocks(ctx); err != nil {
 		return err
 	}
 
@@ -273,7 +263,7 @@ func (s *Stack) up(ctx context.Context) error {
 
 	// A stack that was just created has nothing to check or repair.
 	if !created {
-		if err := release.Check(s.name, st.lastDeployment().Version); err != nil {
+		if err := release.Check(s.name, st.LastDeployment().Version); err != nil {
 			return err
 		}
 		if err := s.checkMachine(ctx, st, "up"); err != nil {
@@ -288,7 +278,7 @@ func (s *Stack) up(ctx context.Context) error {
 	}
 
 	switch {
-	case s.opts.Yes || !s.settings.protected():
+	case s.opts.Yes || !s.settings.Protected():
 		// No confirmation is needed.
 		if !created && !s.opts.AcceptLoss && s.opts.MessagesAtRisk != nil && s.opts.MessagesAtRisk() {
 			s.progress.Printf("Checking whether the deployment would discard messages.")
@@ -298,7 +288,7 @@ func (s *Stack) up(ctx context.Context) error {
 		}
 	case terminal.Is(os.Stdin) && terminal.Is(s.opts.Stdout):
 		return s.runOperation(ctx, "up") // Pulumi shows a preview and asks for confirmation.
-	case len(st.ofType(containerType)) > 0 || st.lastDeployment().Deployed:
+	case len(st.OfType(pulumistate.ContainerType)) > 0 || st.LastDeployment().Deployed:
 		if err := s.refuseDisruptions(ctx); err != nil {
 			return err
 		}
@@ -309,18 +299,18 @@ func (s *Stack) up(ctx context.Context) error {
 // prepareStateAndImages provides the stack's images, finds or creates the stack, and exports its state. The
 // state is empty if the stack had to be created. The steps run concurrently, because they mostly wait for
 // Pulumi to start and for the hosts to respond.
-func (s *Stack) prepareStateAndImages(ctx context.Context) (st state, created bool, err error) {
+func (s *Stack) prepareStateAndImages(ctx context.Context) (st pulumistate.State, created bool, err error) {
 	start := time.Now()
 	var imagesErr, exportErr error
 	var steps sync.WaitGroup
 	steps.Go(func() { imagesErr = s.EnsureImages(ctx) })
-	steps.Go(func() { st, exportErr = s.exportState(ctx) })
+	steps.Go(func() { st, exportErr = s.ExportState(ctx) })
 	findErr := s.findStack(ctx)
 	steps.Wait()
 	switch {
 	case imagesErr != nil:
 		return nil, false, imagesErr
-	case errors.Is(findErr, errNoStack):
+	case errors.Is(findErr, ErrNoStack):
 		// The Pulumi program would refuse too, but only after a stack has been created in the wrong backend. It
 		// also reports any unreachable engines.
 		if _, err := s.checkNoOtherState(ctx, ""); err != nil {
@@ -334,7 +324,7 @@ func (s *Stack) prepareStateAndImages(ctx context.Context) (st state, created bo
 	// Building or copying images can take minutes, during which another deployment may have changed the state.
 	const maxStateAge = 5 * time.Second
 	if time.Since(start) > maxStateAge {
-		st, exportErr = s.exportState(ctx)
+		st, exportErr = s.ExportState(ctx)
 	}
 	return st, false, exportErr
 }
@@ -345,35 +335,35 @@ func (s *Stack) Down(ctx context.Context) error {
 	s.destroying = true
 	defer func() { s.destroying = false }()
 	err := s.findStack(ctx)
-	if errors.Is(err, errNoStack) {
+	if errors.Is(err, ErrNoStack) {
 		return s.confirmAbsent(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	if err := s.checkDockerContext(); err != nil {
+	if err := s.CheckDockerContext(); err != nil {
 		return err
 	}
-	if err := s.copyFiles(); err != nil {
+	if err := s.CopyFiles(); err != nil {
 		return err
 	}
-	if err := s.removeStaleLocks(ctx); err != nil {
+	if err := s.RemoveStaleLocks(ctx); err != nil {
 		return err
 	}
 
-	st, err := s.exportState(ctx)
+	st, err := s.ExportState(ctx)
 	if err != nil {
 		return err
 	}
-	if err := release.Check(s.name, st.lastDeployment().Version); err != nil {
+	if err := release.Check(s.name, st.LastDeployment().Version); err != nil {
 		return err
 	}
 	if err := s.checkMachine(ctx, st, "down"); err != nil {
 		return err
 	}
-	if !st.hasCluster() {
+	if !st.HasCluster() {
 		// Deleting an empty stack of the same name must not look as if the cluster had been deleted.
-		if _, err := s.checkNoOtherState(ctx, st.lastDeployment().Owner); err != nil {
+		if _, err := s.checkNoOtherState(ctx, st.LastDeployment().Owner); err != nil {
 			return err
 		}
 	}
@@ -427,13 +417,13 @@ func (s *Stack) Down(ctx context.Context) error {
 	return os.RemoveAll(s.workDir)
 }
 
-// selectStack selects the stack in Pulumi. It returns errNoStack if the stack does not exist.
+// selectStack selects the stack in Pulumi. It returns ErrNoStack if the stack does not exist.
 func (s *Stack) selectStack(ctx context.Context) error {
 	_, err := s.pulumi(ctx, s.root, nil, "stack", "select", "--stack", s.reference)
 	return err
 }
 
-// findStack returns errNoStack if the stack does not exist. If it is the default stack, findStack also
+// findStack returns ErrNoStack if the stack does not exist. If it is the default stack, findStack also
 // selects it, so that plain Pulumi commands have the same default. It does not select any other stack,
 // because a command with --stack must not redirect the commands that follow it.
 func (s *Stack) findStack(ctx context.Context) error {
@@ -462,12 +452,12 @@ func (s *Stack) checkStackFileExists() error {
 	return err
 }
 
-// prepareFiles checks that the stack file exists, and then calls copyFiles.
-func (s *Stack) prepareFiles() error {
+// PrepareFiles checks that the stack file exists, and then calls CopyFiles.
+func (s *Stack) PrepareFiles() error {
 	if err := s.checkStackFileExists(); err != nil {
 		return err
 	}
-	return s.copyFiles()
+	return s.CopyFiles()
 }
 
 // saltLine matches the line of a stack file that ties the file to a passphrase.
@@ -480,18 +470,18 @@ func RemoveForeignSalt(ctx context.Context, root, reference string, out io.Write
 	name := project.StackFile(project.ShortName(reference))
 	text, _ := os.ReadFile(filepath.Join(root, name)) // Pulumi reports a file that it needs and cannot read.
 	line := saltLine.Find(text)
-	if line == nil || len(securePaths(text)) > 0 || !project.UsesFallbackBackend(ctx, root) {
+	if line == nil || len(stackfile.SecurePaths(text)) > 0 || !project.UsesFallbackBackend(ctx, root) {
 		return nil
 	}
 	s := &Stack{
 		reference: reference, name: project.ShortName(reference), root: root, workDir: root,
 		backend: project.Backend(ctx, root),
 	}
-	st, err := s.exportState(ctx)
+	st, err := s.ExportState(ctx)
 	if err != nil {
 		return nil //nolint:nilerr // Pulumi reports the error if the command needs the stack.
 	}
-	salt := st.deployment().object("secrets_providers").object("state").text("salt")
+	salt := st.Deployment().Object("secrets_providers").Object("state").Text("salt")
 	if salt == "" || strings.Contains(string(line), salt) {
 		return nil
 	}
@@ -500,9 +490,9 @@ func RemoveForeignSalt(ctx context.Context, root, reference string, out io.Write
 	return os.WriteFile(filepath.Join(root, name), saltLine.ReplaceAll(text, nil), 0o600)
 }
 
-// copyFiles copies Pulumi.yaml and the stack file into s.workDir. A missing file is copied as an empty
+// CopyFiles copies Pulumi.yaml and the stack file into s.workDir. A missing file is copied as an empty
 // file.
-func (s *Stack) copyFiles() error {
+func (s *Stack) CopyFiles() error {
 	if err := os.MkdirAll(s.workDir, 0o700); err != nil {
 		return err
 	}
@@ -513,7 +503,7 @@ func (s *Stack) copyFiles() error {
 		}
 		// All backends share the stack file, so `pulumi stack init` may have left the salt of another backend's
 		// passphrase in it. Unless the file has secrets, the salt in the state is sufficient.
-		if s.usesFallback && len(securePaths(text)) == 0 {
+		if s.usesFallback && len(stackfile.SecurePaths(text)) == 0 {
 			text = saltLine.ReplaceAll(text, nil)
 		}
 		if err := os.WriteFile(filepath.Join(s.workDir, name), text, 0o600); err != nil {

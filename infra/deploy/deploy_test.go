@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"sync"
 	"syscall"
 	"testing"
@@ -15,79 +14,20 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/infra/pulumistate"
 	"warren/internal/wait"
-	"warren/test/pulumienv"
+	"warren/test/fakeproject"
 )
 
-// testProject is a temporary project, with fakes for the programs that the package runs.
+// testProject is a temporary project whose stacks the tests can open.
 type testProject struct {
+	*fakeproject.Project
 	t *testing.T
-	// dir is the project directory, and binDir is the directory on PATH that contains the fake programs.
-	dir, binDir string
 }
 
-// newProject creates a project whose backend contains the stack dev. state is the JSON that the fake pulumi
-// prints for `pulumi stack export`. The name of the project directory, "a project", contains a space in
-// order to test quoting. The project uses an empty fake engine.
 func newProject(t *testing.T, state string) *testProject {
 	t.Helper()
-	p := &testProject{t: t, dir: filepath.Join(t.TempDir(), "a project"), binDir: t.TempDir()}
-	p.write("Pulumi.yaml", "name: warren\nruntime: go\nmain: infra\n")
-	p.write("Pulumi.dev.yaml", "config: {warren:protect: false}\n")
-	p.write("Pulumi.staging.yaml", "config: {}\n")
-	p.write("state.json", state)
-	p.write("backend/stacks/dev", "")
-	p.write("images/build", "#!/bin/sh\necho \"$*\"")
-	pulumienv.Isolate(t)
-	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, ""))
-	t.Setenv("PULUMI_BACKEND_URL", "file://"+p.file(".warren/state"))
-	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "")
-	t.Setenv("PATH", p.binDir+":"+os.Getenv("PATH"))
-	p.fakePulumi("")
-	return p
-}
-
-// fakePulumi installs a fake pulumi, for which a stack exists if there is a file with its name in
-// backend/stacks. script is bash code that runs before the fake's default behavior, and adds behavior for a
-// specific test. The script can read pulumi's arguments from $*.
-func (p *testProject) fakePulumi(script string) {
-	p.t.Helper()
-	script = `#!/usr/bin/env bash
-project='` + p.dir + `'
-[ "$1" != --non-interactive ] || shift
-echo "pulumi $*" >>"$project/calls"
-` + script + `
-case "$*" in
-"stack select --stack "* | "stack --show-name --stack "*)
-	[ -e "$project/backend/stacks/$4" ] || { echo "error: no stack named '$4' found" >&2; exit 255; }
-	;;
-"stack init "*) touch "$project/backend/stacks/$3"; echo "encryptionsalt: made here" >>"Pulumi.$3.yaml" ;;
-"stack export "*) cat "$project/state.json" ;;
-"stack rm "*) rm "$project/backend/stacks/$4" "Pulumi.$4.yaml" ;;
-"preview "*) echo "{}" ;;
-esac`
-	require.NoError(p.t, os.WriteFile(filepath.Join(p.binDir, "pulumi"), []byte(script), 0o700))
-}
-
-func (p *testProject) file(name string) string { return filepath.Join(p.dir, name) }
-
-func (p *testProject) write(name, content string) {
-	p.t.Helper()
-	require.NoError(p.t, os.MkdirAll(filepath.Dir(p.file(name)), 0o700))
-	require.NoError(p.t, os.WriteFile(p.file(name), []byte(content), 0o700))
-}
-
-func (p *testProject) read(name string) string {
-	p.t.Helper()
-	content, err := os.ReadFile(p.file(name))
-	require.NoError(p.t, err)
-	return string(content)
-}
-
-// calls returns the command lines with which the fake pulumi has been run, one per line.
-func (p *testProject) calls() string {
-	content, _ := os.ReadFile(p.file("calls"))
-	return string(content)
+	return &testProject{fakeproject.New(t, state), t}
 }
 
 // outputBuffer collects standard output and standard error, which are written concurrently.
@@ -119,16 +59,16 @@ func (p *testProject) openWith(name string, opts Options) (*Stack, *outputBuffer
 	var output outputBuffer
 	opts.Stdout = &output
 	opts.Stderr = &output
-	s, err := Open(p.t.Context(), p.dir, name, opts)
+	s, err := Open(p.t.Context(), p.Dir, name, opts)
 	require.NoError(p.t, err)
 	return s, &output
 }
 
 // state exports the state of a stack.
-func (p *testProject) state(s *Stack) state {
+func (p *testProject) state(s *Stack) pulumistate.State {
 	p.t.Helper()
-	require.NoError(p.t, s.copyFiles())
-	st, err := s.exportState(p.t.Context())
+	require.NoError(p.t, s.CopyFiles())
+	st, err := s.ExportState(p.t.Context())
 	require.NoError(p.t, err)
 	return st
 }
@@ -138,7 +78,7 @@ func (p *testProject) waitForFile(name string) {
 	p.t.Helper()
 	require.NoError(p.t, wait.Within(p.t.Context(), time.Minute, 10*time.Millisecond, "the file "+name,
 		func(context.Context) error {
-			_, err := os.Stat(p.file(name))
+			_, err := os.Stat(p.File(name))
 			return err
 		}))
 }
@@ -162,16 +102,16 @@ func TestPulumiIsNeeded(t *testing.T) {
 
 func TestPreviewChangesNothing(t *testing.T) {
 	p := newProject(t, interruptedState)
-	p.write(devLockFile, `{"pid": 1, "hostname": "elsewhere"}`)
+	p.Write(fakeproject.DevLockFile, `{"pid": 1, "hostname": "elsewhere"}`)
 	s, output := p.openWith("dev", Options{Config: []string{"nodes=5"}})
 	require.NoError(t, s.Preview(t.Context()), output)
 	assert.Regexp(t, `^pulumi stack export --stack dev\npulumi preview --stack dev .* --config nodes=5 --suppress-outputs\n$`,
-		p.calls())
+		p.Calls())
 }
 
 func TestLostAndUpgradeArePassedToTheProgram(t *testing.T) {
 	p := newProject(t, emptyState)
-	p.fakePulumi(`[[ $* != "up "* ]] || echo "lost=$WARREN_LOST upgrade=$WARREN_UPGRADE."`)
+	p.FakePulumi(`[[ $* != "up "* ]] || echo "lost=$WARREN_LOST upgrade=$WARREN_UPGRADE."`)
 	for opts, want := range map[*Options]string{
 		{}: "lost= upgrade=.", {Lost: true}: "lost=1 upgrade=.", {Upgrade: true}: "lost= upgrade=1.",
 	} {
@@ -183,7 +123,7 @@ func TestLostAndUpgradeArePassedToTheProgram(t *testing.T) {
 
 func TestUpFailsAfterPulumiIfTheClusterIsNotWhole(t *testing.T) {
 	p := newProject(t, emptyState)
-	p.fakePulumi(`[[ $* != "up "* ]] || echo "not whole" >"$WARREN_DAMAGE_FILE"`)
+	p.FakePulumi(`[[ $* != "up "* ]] || echo "not whole" >"$WARREN_DAMAGE_FILE"`)
 	_, err := p.up(Options{})
 	assert.ErrorContains(t, err, "not whole")
 }
@@ -193,56 +133,56 @@ func TestInitNeedsTheStacksFile(t *testing.T) {
 	s, _ := p.open("prod")
 	require.EqualError(t, s.Init(t.Context()),
 		"there is no Pulumi.prod.yaml: choose one of dev, staging, or run `warren init prod`")
-	assert.Empty(t, p.calls())
+	assert.Empty(t, p.Calls())
 }
 
 func TestInitSelectsAStackThatExists(t *testing.T) {
 	p := newProject(t, emptyState)
 	s, _ := p.open("dev")
 	require.NoError(t, s.Init(t.Context()))
-	assert.Contains(t, p.calls(), "pulumi stack select --stack dev\n")
-	assert.NotContains(t, p.calls(), "stack init")
+	assert.Contains(t, p.Calls(), "pulumi stack select --stack dev\n")
+	assert.NotContains(t, p.Calls(), "stack init")
 }
 
 func TestInitCreatesAStackAndKeepsTheCheckoutClean(t *testing.T) {
 	p := newProject(t, emptyState)
 	s, _ := p.open("staging")
 	require.NoError(t, s.Init(t.Context()))
-	assert.FileExists(t, p.file("backend/stacks/staging"))
-	assert.Equal(t, "config: {}\n", p.read("Pulumi.staging.yaml"))
-	assert.Contains(t, p.read(".warren/stacks/staging/Pulumi.staging.yaml"), "encryptionsalt")
+	assert.FileExists(t, p.File("backend/stacks/staging"))
+	assert.Equal(t, "config: {}\n", p.Read("Pulumi.staging.yaml"))
+	assert.Contains(t, p.Read(".warren/stacks/staging/Pulumi.staging.yaml"), "encryptionsalt")
 }
 
 func TestInitDoesNotMistakeAFailureForAMissingStack(t *testing.T) {
 	p := newProject(t, emptyState)
-	p.fakePulumi(`[[ $* != "stack select"* ]] || { echo "error: no credentials" >&2; exit 255; }`)
+	p.FakePulumi(`[[ $* != "stack select"* ]] || { echo "error: no credentials" >&2; exit 255; }`)
 	s, _ := p.open("dev")
 	require.ErrorContains(t, s.Init(t.Context()), "no credentials")
-	assert.NotContains(t, p.calls(), "stack init")
+	assert.NotContains(t, p.Calls(), "stack init")
 }
 
 func TestUpGivesPulumiACopyOfTheStacksFile(t *testing.T) {
 	p := newProject(t, emptyState)
-	p.fakePulumi(`[[ $* != "up "* ]] || { echo "in $PWD"; exit 3; }`)
+	p.FakePulumi(`[[ $* != "up "* ]] || { echo "in $PWD"; exit 3; }`)
 	output, err := p.up(Options{PulumiFlags: []string{"--diff"}})
 	var exit *exec.ExitError
 	require.ErrorAs(t, err, &exit, output)
 	assert.Equal(t, 3, exit.ExitCode(), "Pulumi's exit status is passed on")
-	assert.Contains(t, output, "in "+p.dir)
-	copied := p.file(".warren/stacks/dev/Pulumi.dev.yaml")
-	assert.Contains(t, p.calls(),
+	assert.Contains(t, output, "in "+p.Dir)
+	copied := p.File(".warren/stacks/dev/Pulumi.dev.yaml")
+	assert.Contains(t, p.Calls(),
 		"pulumi up --stack dev --config-file "+copied+" --diff --yes --skip-preview --suppress-outputs\n")
 	assert.FileExists(t, copied)
-	assert.NotContains(t, p.calls(), "refresh", "a refresh is only needed after a killed run")
+	assert.NotContains(t, p.Calls(), "refresh", "a refresh is only needed after a killed run")
 }
 
 func TestUpDoesNotStartOnAStackThatIsLocked(t *testing.T) {
 	p := newProject(t, emptyState)
-	p.write(devLockFile, `{"pid": 1, "hostname": "elsewhere"}`)
+	p.Write(fakeproject.DevLockFile, `{"pid": 1, "hostname": "elsewhere"}`)
 	output, err := p.up(Options{})
 	require.Error(t, err)
 	assert.Contains(t, output, "stack dev is locked by pid 1 on elsewhere")
-	assert.NotContains(t, p.calls(), "pulumi up")
+	assert.NotContains(t, p.Calls(), "pulumi up")
 }
 
 func TestUpRefreshesAfterAKilledRun(t *testing.T) {
@@ -253,8 +193,8 @@ func TestUpRefreshesAfterAKilledRun(t *testing.T) {
 	// The path of the config file contains the directory "a project", which `\S+ project` matches.
 	assert.Regexp(t,
 		`pulumi refresh --yes --skip-preview --clear-pending-creates .*--config-file \S+ project/\.warren/`,
-		p.calls())
-	assert.Regexp(t, `(?s)pulumi refresh .*pulumi up `, p.calls())
+		p.Calls())
+	assert.Regexp(t, `(?s)pulumi refresh .*pulumi up `, p.Calls())
 }
 
 func TestUpStopsAtAStateItCannotRead(t *testing.T) {
@@ -262,7 +202,7 @@ func TestUpStopsAtAStateItCannotRead(t *testing.T) {
 	output, err := p.up(Options{})
 	require.Error(t, err)
 	assert.Contains(t, output, "the state of stack dev cannot be read")
-	assert.NotContains(t, p.calls(), "pulumi up")
+	assert.NotContains(t, p.Calls(), "pulumi up")
 }
 
 func TestDownRemovesTheStackAndKeepsItsFile(t *testing.T) {
@@ -270,33 +210,33 @@ func TestDownRemovesTheStackAndKeepsItsFile(t *testing.T) {
 	s, output := p.openWith("dev", Options{PulumiFlags: []string{"--diff"}})
 	require.NoError(t, s.Down(t.Context()), output)
 	assert.Regexp(t,
-		`pulumi destroy --stack dev --config-file \S+ project/\S+ --diff --yes --skip-preview --suppress-outputs\n`, p.calls())
-	assert.NoFileExists(t, p.file("backend/stacks/dev"))
-	assert.Equal(t, "config: {warren:protect: false}\n", p.read("Pulumi.dev.yaml"))
-	assert.NoDirExists(t, p.file(".warren/stacks/dev"))
+		`pulumi destroy --stack dev --config-file \S+ project/\S+ --diff --yes --skip-preview --suppress-outputs\n`, p.Calls())
+	assert.NoFileExists(t, p.File("backend/stacks/dev"))
+	assert.Equal(t, "config: {warren:protect: false}\n", p.Read("Pulumi.dev.yaml"))
+	assert.NoDirExists(t, p.File(".warren/stacks/dev"))
 }
 
 func TestDownKeepsAStackThatIsNotDestroyed(t *testing.T) {
 	p := newProject(t, emptyState)
-	p.fakePulumi(`[[ $* != destroy* ]] || exit 4`)
+	p.FakePulumi(`[[ $* != destroy* ]] || exit 4`)
 	s, _ := p.open("dev")
 	var exit *exec.ExitError
 	require.ErrorAs(t, s.Down(t.Context()), &exit)
 	assert.Equal(t, 4, exit.ExitCode())
-	assert.FileExists(t, p.file("backend/stacks/dev"))
+	assert.FileExists(t, p.File("backend/stacks/dev"))
 }
 
 func TestDownOfAMissingStackSucceeds(t *testing.T) {
 	p := newProject(t, emptyState)
 	s, output := p.open("gone")
 	require.NoError(t, s.Down(t.Context()))
-	assert.Equal(t, "There is no stack gone in file://"+p.file(".warren/state")+".\n", output.String())
-	assert.NoDirExists(t, p.file(".warren/stacks/gone"))
+	assert.Equal(t, "There is no stack gone in file://"+p.File(".warren/state")+".\n", output.String())
+	assert.NoDirExists(t, p.File(".warren/stacks/gone"))
 }
 
 func TestDownKeepsAStackWhoseDestroyWasInterrupted(t *testing.T) {
 	p := newProject(t, emptyState)
-	p.fakePulumi(`if [[ $* == destroy* ]]; then
+	p.FakePulumi(`if [[ $* == destroy* ]]; then
 	touch "$project/ready"
 	until [ -e "$project/interrupted" ]; do sleep 0.05; done
 fi`)
@@ -306,17 +246,17 @@ fi`)
 	go func() { result <- s.Down(ctx) }()
 	p.waitForFile("ready")
 	interrupt()
-	p.write("interrupted", "")
+	p.Write("interrupted", "")
 	require.ErrorContains(t, <-result,
 		"`pulumi destroy` of stack dev may be incomplete: run the same command again")
-	assert.FileExists(t, p.file("backend/stacks/dev"))
+	assert.FileExists(t, p.File("backend/stacks/dev"))
 }
 
 // The terminal sends Ctrl-C to all of its foreground processes, including Pulumi. Forwarding SIGINT would
 // therefore deliver it to Pulumi twice.
 func TestDownForwardsOnlySIGTERM(t *testing.T) {
 	p := newProject(t, emptyState)
-	p.fakePulumi(`if [[ $* == destroy* ]]; then
+	p.FakePulumi(`if [[ $* == destroy* ]]; then
 	trap 'echo interrupted >>"$project/signals"' INT
 	trap 'echo terminated >>"$project/signals"; exit 5' TERM
 	touch "$project/ready"
@@ -332,5 +272,5 @@ fi`)
 	require.NoError(t, self.Signal(syscall.SIGTERM))
 	var exit *exec.ExitError
 	require.ErrorAs(t, <-result, &exit)
-	assert.Equal(t, "terminated\n", p.read("signals"))
+	assert.Equal(t, "terminated\n", p.Read("signals"))
 }

@@ -13,6 +13,7 @@ import (
 
 	"warren/images"
 	"warren/infra/preflight"
+	"warren/infra/stackfile"
 	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/internal/progress"
@@ -29,7 +30,7 @@ func (s *Stack) EnsureImages(ctx context.Context) error {
 	if err := s.checkStackFileExists(); err != nil {
 		return err
 	}
-	if err := s.ensureImages(ctx, s.settings.images()...); err != nil {
+	if err := s.ensureImages(ctx, s.settings.Images()...); err != nil {
 		return err
 	}
 	s.hasImages = true
@@ -42,7 +43,7 @@ func (s *Stack) EnsureFaultImages(ctx context.Context) error {
 }
 
 func (s *Stack) ensureImages(ctx context.Context, images ...string) error {
-	hosts, _ := s.settings.hosts() // The Pulumi program reports invalid hosts.
+	hosts, _ := s.settings.Hosts() // The Pulumi program reports invalid hosts.
 	warrenImages := slices.DeleteFunc(slices.Clone(images), func(image string) bool {
 		return !strings.HasPrefix(image, topology.ImagePrefix)
 	})
@@ -53,7 +54,8 @@ func (s *Stack) ensureImages(ctx context.Context, images ...string) error {
 	defer docker.Close()
 	if err := docker.Ping(ctx); err != nil {
 		// engineMayBeSetElsewhere means that docker:host may be set although it is not in values.
-		runsElsewhere := len(hosts) > 0 || s.settings.values[engineKey] != "" || s.settings.engineMayBeSetElsewhere
+		runsElsewhere := len(hosts) > 0 || s.settings.Values[stackfile.EngineKey] != "" ||
+			s.settings.EngineMayBeSetElsewhere
 		if len(warrenImages) == 0 && runsElsewhere {
 			return nil // The remote engines pull the images themselves.
 		}
@@ -78,7 +80,7 @@ func (s *Stack) ensureImages(ctx context.Context, images ...string) error {
 // buildImages runs images/build for some of Warren's own images. In a project created by `warren init`, it
 // uses the embedded copy of that script.
 func (s *Stack) buildImages(ctx context.Context, docker *engine.Client, references []string) error {
-	if s.settings.standalone {
+	if s.settings.Standalone {
 		return images.Build(ctx, docker, references, s.opts.Stdout)
 	}
 	build := images.Command(ctx, filepath.Join(s.root, "images"), references)
@@ -87,9 +89,9 @@ func (s *Stack) buildImages(ctx context.Context, docker *engine.Client, referenc
 	return build.Run()
 }
 
-// reachableHosts returns the stack's hosts whose engines respond, and the names of the unreachable hosts.
-func (s *Stack) reachableHosts(ctx context.Context) (hosts []topology.Host, unreachable []string, err error) {
-	hosts, err = s.settings.hosts()
+// ReachableHosts returns the stack's hosts whose engines respond, and the names of the unreachable hosts.
+func (s *Stack) ReachableHosts(ctx context.Context) (hosts []topology.Host, unreachable []string, err error) {
+	hosts, err = s.settings.Hosts()
 	unreachable = preflight.Unreachable(ctx, hosts)
 	hosts = slices.DeleteFunc(hosts, func(h topology.Host) bool { return slices.Contains(unreachable, h.Name) })
 	return hosts, unreachable, err
@@ -100,7 +102,7 @@ func (s *Stack) reachableHosts(ctx context.Context) (hosts []topology.Host, unre
 // decides what can be deployed without it.
 func (s *Stack) copyImages(ctx context.Context, local *engine.Client, images []string) error {
 	report := progress.To(s.opts.Stdout)
-	hosts, err := s.settings.hosts()
+	hosts, err := s.settings.Hosts()
 	if err != nil || len(hosts) == 0 {
 		return err
 	}

@@ -43,9 +43,9 @@ func TestImagesOfAStack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newProject(t, emptyState)
-			p.write("Pulumi.dev.yaml", tc.file)
+			p.Write("Pulumi.dev.yaml", tc.file)
 			assert.ElementsMatch(t, tc.want, p.builtImages())
-			assert.Empty(t, p.calls(), "providing the images must not need Pulumi")
+			assert.Empty(t, p.Calls(), "providing the images must not need Pulumi")
 		})
 	}
 }
@@ -72,9 +72,9 @@ func TestImagesIncludeTheMonitoringImages(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newProject(t, emptyState)
-			p.write("Pulumi.dev.yaml", tc.file)
+			p.Write("Pulumi.dev.yaml", tc.file)
 			s, _ := p.openWith("dev", Options{Config: tc.flags})
-			assert.Equal(t, tc.want, s.settings.images())
+			assert.Equal(t, tc.want, s.settings.Images())
 		})
 	}
 }
@@ -86,8 +86,8 @@ func TestImagesNeedTheStackFile(t *testing.T) {
 
 func TestOpenRejectsAnInvalidStackFile(t *testing.T) {
 	p := newProject(t, emptyState)
-	p.write("Pulumi.dev.yaml", "config: [")
-	_, err := Open(t.Context(), p.dir, "dev", Options{})
+	p.Write("Pulumi.dev.yaml", "config: [")
+	_, err := Open(t.Context(), p.Dir, "dev", Options{})
 	assert.Error(t, err)
 }
 
@@ -100,12 +100,12 @@ func TestImagesReportAnUnreachableEngine(t *testing.T) {
 func TestImagesSkipAnUnreachableHost(t *testing.T) {
 	(&enginetest.Fake{}).Start(t)
 	p := newProject(t, emptyState)
-	p.write("Pulumi.dev.yaml", `config: {warren:hosts: [{name: h1, engine: "unix:///nosuch.sock"}]}`)
+	p.Write("Pulumi.dev.yaml", `config: {warren:hosts: [{name: h1, engine: "unix:///nosuch.sock"}]}`)
 	s, output := p.open("dev")
 	require.NoError(t, s.EnsureImages(t.Context()))
 	assert.Contains(t, output.String(), "Host h1 does not answer. No images are copied to it.\n")
 
-	p.write("Pulumi.dev.yaml", "config: {warren:hosts: h1}")
+	p.Write("Pulumi.dev.yaml", "config: {warren:hosts: h1}")
 	s, _ = p.open("dev")
 	assert.ErrorContains(t, s.EnsureImages(t.Context()), "warren:hosts: ")
 }

@@ -3,6 +3,7 @@ package deploy
 import (
 	"context"
 
+	"warren/infra/stackfile"
 	"warren/internal/engine"
 	"warren/internal/project"
 )
@@ -17,11 +18,11 @@ func StartLogins(ctx context.Context, dir, stack string) {
 	if err != nil {
 		return
 	}
-	settings, err := readSettings(root, stack, nil)
+	settings, err := stackfile.Read(root, stack, nil)
 	if err != nil {
 		return
 	}
-	hosts, _ := settings.hosts()
+	hosts, _ := settings.Hosts()
 	for _, host := range hosts {
 		go func() { _ = engine.LogIn(ctx, host) }()
 	}

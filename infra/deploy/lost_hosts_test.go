@@ -13,6 +13,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/infra/pulumistate"
+	"warren/test/fakeproject"
 	"warren/topology"
 )
 
@@ -41,8 +43,8 @@ const threeHostState = `{"version": 3, "deployment": {"manifest": {"magic": "m"}
 
 func TestLostHostIsRemovedFromTheState(t *testing.T) {
 	p := newProject(t, threeHostState)
-	p.fakePulumi(`case "$*" in "stack import "*) cat >"$project/imported" ;; esac`)
-	p.write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n"+
+	p.FakePulumi(`case "$*" in "stack import "*) cat >"$project/imported" ;; esac`)
+	p.Write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n"+
 		"    - {name: h1, engine: \""+startEngine(t, http.StatusOK)+"\", address: 192.0.2.1}\n"+
 		"    - {name: h2, engine: \""+startEngine(t, http.StatusOK)+"\", address: 192.0.2.2}\n"+
 		"    - {name: h4, engine: \"unix:///nosuch4\", address: 192.0.2.4}\n")
@@ -52,13 +54,13 @@ func TestLostHostIsRemovedFromTheState(t *testing.T) {
 	require.NoError(t, err)
 	assert.Contains(t, output.String(),
 		"Host h3 is no longer in warren:hosts and does not answer: removing its 2 resources")
-	imported := p.read("imported")
+	imported := p.Read("imported")
 	assert.NotContains(t, imported, "h3")
 	assert.NotContains(t, imported, "c::rabbit3")
 	assert.NotContains(t, imported, "pending_operations")
 	assert.Contains(t, imported, "12345678901234567890", "large numbers must not be rounded")
 	assert.Contains(t, imported, `"magic"`)
-	resources := mustParseState(t, imported).resources()
+	resources := mustParseState(t, imported).Resources()
 	// The stack, the provider for h1, rabbit1 and the reconcile job remain.
 	require.Len(t, resources, 4)
 	assert.Equal(t, []any{"urn:pulumi:dev::warren::N$c::rabbit1"}, resources[3]["dependencies"])
@@ -68,20 +70,20 @@ func TestLostHostIsRemovedFromTheState(t *testing.T) {
 // because it may come back with its resources.
 func TestARefusedDeploymentForgetsNoHost(t *testing.T) {
 	p := newProject(t, threeHostState)
-	p.fakePulumi(`case "$*" in
+	p.FakePulumi(`case "$*" in
 "stack import "*) cat >"$project/state.json" ;;
 "preview "*) echo '{"diagnostics": [{"message": "the ports of h4 are closed"}]}'; exit 255 ;;
 esac`)
-	p.write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n"+
+	p.Write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n"+
 		"    - {name: h1, engine: \""+startEngine(t, http.StatusOK)+"\"}\n"+
 		"    - {name: h2, engine: \""+startEngine(t, http.StatusOK)+"\"}\n")
 	s, output := p.openWith("dev", Options{Config: []string{"warren:nodes=3"}})
 	before := p.state(s)
 	err := s.forgetLostHosts(t.Context(), before)
 	require.ErrorContains(t, err, "the ports of h4 are closed")
-	assert.JSONEq(t, threeHostState, p.read("state.json"))
+	assert.JSONEq(t, threeHostState, p.Read("state.json"))
 	assert.Empty(t, output.String())
-	assert.Contains(t, p.calls(), "--config warren:nodes=3\n", "the preview uses the deployment's settings")
+	assert.Contains(t, p.Calls(), "--config warren:nodes=3\n", "the preview uses the deployment's settings")
 }
 
 // After an unfinished deployment, the state has the outputs of the previous deployment, but also Docker
@@ -89,7 +91,7 @@ esac`)
 func TestHostsOfAnUnfinishedDeploymentAreKnown(t *testing.T) {
 	text := strings.ReplaceAll(threeHostState, "engine-h3\", \"type\": \"pulumi:providers:docker\"",
 		"engine-h4\", \"type\": \"pulumi:providers:docker\", \"inputs\": {\"host\": \"unix:///nosuch4\"}")
-	hosts := mustParseState(t, text).lastDeployment().Hosts
+	hosts := mustParseState(t, text).LastDeployment().Hosts
 	require.Len(t, hosts, 4)
 	assert.Equal(t, topology.Host{Name: "h4", Engine: "unix:///nosuch4"}, hosts[3])
 }
@@ -98,9 +100,9 @@ func TestAStateThatHasChangedIsNotReplaced(t *testing.T) {
 	p := newProject(t, threeHostState)
 	s, _ := p.open("dev")
 	state := p.state(s)
-	p.write("state.json", strings.ReplaceAll(threeHostState, `"magic": "m"`, `"magic": "another run's"`))
-	require.ErrorContains(t, s.importState(t.Context(), state), "another run has changed stack dev")
-	assert.NotContains(t, p.calls(), "stack import")
+	p.Write("state.json", strings.ReplaceAll(threeHostState, `"magic": "m"`, `"magic": "another run's"`))
+	require.ErrorContains(t, s.ImportState(t.Context(), state), "another run has changed stack dev")
+	assert.NotContains(t, p.Calls(), "stack import")
 }
 
 // startEngine starts a fake Docker engine that responds to every request with status, and returns its
@@ -135,14 +137,14 @@ func TestAHostThatMayBeUpStaysInTheState(t *testing.T) {
 			"It is up, but its engine does not answer"},
 	} {
 		p := newProject(t, strings.ReplaceAll(threeHostState, "unix:///nosuch3", c.h3))
-		p.write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n    - {name: h1, "+
+		p.Write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n    - {name: h1, "+
 			"engine: \""+c.h1+"\"}\n"+
 			"    - {name: h2, engine: \""+c.h2+"\"}\n")
 		s, _ := p.open("dev")
 		before := p.state(s)
 		err := s.forgetLostHosts(t.Context(), before)
 		require.ErrorContains(t, err, c.wantErr, name)
-		assert.NotContains(t, p.calls(), "stack import", name)
+		assert.NotContains(t, p.Calls(), "stack import", name)
 	}
 }
 
@@ -157,7 +159,7 @@ func TestConfiguredHostsAndALostMajorityStayInTheState(t *testing.T) {
 		"there are no hosts": {"config: {}\n", ""},
 	} {
 		p := newProject(t, threeHostState)
-		p.write("Pulumi.dev.yaml", c.file)
+		p.Write("Pulumi.dev.yaml", c.file)
 		s, _ := p.open("dev")
 		before := p.state(s)
 		err := s.forgetLostHosts(t.Context(), before)
@@ -166,7 +168,7 @@ func TestConfiguredHostsAndALostMajorityStayInTheState(t *testing.T) {
 		} else {
 			require.ErrorContains(t, err, c.wantErr, name)
 		}
-		assert.NotContains(t, p.calls(), "stack import", name)
+		assert.NotContains(t, p.Calls(), "stack import", name)
 	}
 }
 
@@ -190,16 +192,16 @@ func TestDownLeavesResourcesOnAnUnreachableHost(t *testing.T) {
 		state = strings.ReplaceAll(state, host, startEngine(t, http.StatusOK))
 	}
 	p := newProject(t, state)
-	p.fakePulumi(`case "$*" in
+	p.FakePulumi(`case "$*" in
 "stack import "*) cat >"$project/state.json" ;;
 destroy*) echo "Resources: 3 deleted" ;;
 esac`)
 	s, output := p.open("dev")
 	require.NoError(t, s.Down(t.Context()), output)
-	assert.Regexp(t, `(?s)stack import .*pulumi destroy `, p.calls())
-	assert.NotContains(t, p.read("state.json"), "engine-h3")
-	assert.Contains(t, p.read("state.json"), "engine-h1")
-	assert.NoFileExists(t, p.file("backend/stacks/dev"))
+	assert.Regexp(t, `(?s)stack import .*pulumi destroy `, p.Calls())
+	assert.NotContains(t, p.Read("state.json"), "engine-h3")
+	assert.Contains(t, p.Read("state.json"), "engine-h1")
+	assert.NoFileExists(t, p.File("backend/stacks/dev"))
 	_, after, _ := strings.Cut(output.String(), "Resources: 3 deleted\n")
 	assert.Equal(t, `Stack dev is deleted. Its file Pulumi.dev.yaml was kept.
 
@@ -216,9 +218,9 @@ func TestDownNeedsAReachableHost(t *testing.T) {
 	s, _ := p.open("dev")
 	require.ErrorContains(t, s.Down(t.Context()),
 		"no host of stack dev answers, so nothing can be removed: check the network to host h1 and host h2")
-	assert.NotContains(t, p.calls(), "pulumi destroy")
-	assert.NotContains(t, p.calls(), "stack import")
-	assert.FileExists(t, p.file("backend/stacks/dev"))
+	assert.NotContains(t, p.Calls(), "pulumi destroy")
+	assert.NotContains(t, p.Calls(), "stack import")
+	assert.FileExists(t, p.File("backend/stacks/dev"))
 }
 
 // When a host does not respond during a deployment, its Docker provider is given the placeholder address
@@ -230,11 +232,11 @@ func TestDownReachesAHostThatWasUnreachableDuringTheLastDeployment(t *testing.T)
 			"outputs": {"nodes": [], "hosts": [{"name": "h1", "engine": %q}]}},
 		{"urn": "urn:pulumi:dev::warren::C$pulumi:providers:docker::engine-h1", "type": "pulumi:providers:docker",
 			"inputs": {"host": %q}, "outputs": {"host": %[2]q}}]}}`, engine, topology.UnreachableEngine))
-	p.fakePulumi(`[[ $* != "stack import "* ]] || cat >"$project/state.json"`)
+	p.FakePulumi(`[[ $* != "stack import "* ]] || cat >"$project/state.json"`)
 	s, output := p.open("dev")
 	require.NoError(t, s.Down(t.Context()), output)
-	assert.Regexp(t, `(?s)stack import .*pulumi destroy `, p.calls())
-	assert.NotContains(t, p.read("state.json"), topology.UnreachableEngine)
+	assert.Regexp(t, `(?s)stack import .*pulumi destroy `, p.Calls())
+	assert.NotContains(t, p.Read("state.json"), topology.UnreachableEngine)
 }
 
 // The outputs still place rabbit3 on h3, but an unfinished deployment has moved it to h4, which is now lost.
@@ -249,5 +251,19 @@ func TestANodeThatHadMovedToALostHostHasNoHost(t *testing.T) {
 	st := p.state(s)
 	_, err := s.forgetHosts(t.Context(), st, []string{"h4"})
 	require.NoError(t, err)
-	assert.Empty(t, st.lastDeployment().NodeHosts)
+	assert.Empty(t, st.LastDeployment().NodeHosts)
+}
+
+func TestALostHostIsRemovedFromADamagedState(t *testing.T) {
+	h1, h2 := fakeproject.StartEngineWithVolumes(t, fakeproject.DataVolume),
+		fakeproject.StartEngineWithVolumes(t, "")
+	p := newProject(t, strings.NewReplacer("unix:///nosuch1", h1, "unix:///nosuch2", h2).Replace(threeHostState))
+	p.FakePulumi(fakeproject.KeepImports + `[[ $* != "preview "* ]] || grep -q rabbit1-data "$project/state.json" || exit 1`)
+	p.Write("Pulumi.dev.yaml",
+		`config: {warren:hosts: [{name: h1, engine: "`+h1+`"}, {name: h2, engine: "`+h2+`"}]}`)
+	s, _ := p.open("dev")
+	st := p.state(s)
+	// This is the owner.
+	st.Ensure(mustParseState(t, fakeproject.RefreshedState).OfType(pulumistate.StashType)[1])
+	require.NoError(t, s.forgetLostHosts(t.Context(), st))
 }

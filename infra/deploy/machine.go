@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"warren/infra/preflight"
+	"warren/infra/pulumistate"
+	"warren/infra/stackfile"
 	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/internal/project"
@@ -19,20 +21,20 @@ import (
 // The Pulumi program also performs the checks in this file. They are repeated here because the program does
 // not run during a refresh or a destroy.
 
-// checkDockerContext returns an error if a Docker context is selected, because Pulumi's Docker provider
+// CheckDockerContext returns an error if a Docker context is selected, because Pulumi's Docker provider
 // would use it.
-func (s *Stack) checkDockerContext() error {
-	hosts, _ := s.settings.hosts() // The Pulumi program reports invalid hosts.
-	values := s.settings.values
-	return engine.CheckContext(values["docker:context"], values[engineKey], len(hosts) > 0)
+func (s *Stack) CheckDockerContext() error {
+	hosts, _ := s.settings.Hosts() // The Pulumi program reports invalid hosts.
+	values := s.settings.Values
+	return engine.CheckContext(values["docker:context"], values[stackfile.EngineKey], len(hosts) > 0)
 }
 
 // checkMachine returns an error if the current engine is not the one that the stack was deployed to. It
 // only checks a single-engine stack that has been deployed. verb is the command being run, "up" or
 // "down".
-func (s *Stack) checkMachine(ctx context.Context, st state, verb string) error {
-	last := st.lastDeployment()
-	if len(last.Hosts) > 0 || !st.hasCluster() {
+func (s *Stack) checkMachine(ctx context.Context, st pulumistate.State, verb string) error {
+	last := st.LastDeployment()
+	if len(last.Hosts) > 0 || !st.HasCluster() {
 		return nil
 	}
 	address, err := s.engineAddress(ctx)
@@ -68,10 +70,10 @@ func (s *Stack) confirmAbsent(ctx context.Context) error {
 // does not belong to owner. This happens when the login has changed since the cluster was deployed. complete
 // reports whether all engines could be checked.
 func (s *Stack) checkNoOtherState(ctx context.Context, owner string) (complete bool, err error) {
-	hosts, hostsErr := s.settings.hosts()
+	hosts, hostsErr := s.settings.Hosts()
 	if len(hosts) == 0 {
 		address, err := s.engineAddress(ctx)
-		if errors.Is(err, errNoStack) {
+		if errors.Is(err, ErrNoStack) {
 			return false, nil // Pulumi can only evaluate the setting for a stack that exists.
 		}
 		if err != nil {
@@ -98,19 +100,20 @@ func (s *Stack) checkNoOtherState(ctx context.Context, owner string) (complete b
 
 // engineAddress returns the setting docker:host. It is empty if the environment selects the engine.
 func (s *Stack) engineAddress(ctx context.Context) (string, error) {
-	if address := s.settings.values[engineKey]; address != "" || !s.settings.engineMayBeSetElsewhere {
+	if address := s.settings.Values[stackfile.EngineKey]; address != "" || !s.settings.EngineMayBeSetElsewhere {
 		return address, nil
 	}
-	text, err := s.pulumi(ctx, s.root, nil, "config", "get", engineKey, "--json", "--stack", s.reference)
+	text, err := s.pulumi(ctx, s.root, nil, "config", "get", stackfile.EngineKey, "--json", "--stack",
+		s.reference)
 	if err != nil && strings.Contains(err.Error(), "not found") {
 		return "", nil
 	}
 	if err != nil {
-		return "", fmt.Errorf("reading the setting %s: %w", engineKey, err)
+		return "", fmt.Errorf("reading the setting %s: %w", stackfile.EngineKey, err)
 	}
 	var setting struct{ Value string }
 	if err := json.Unmarshal(text, &setting); err != nil {
-		return "", fmt.Errorf("reading the setting %s: %w", engineKey, err)
+		return "", fmt.Errorf("reading the setting %s: %w", stackfile.EngineKey, err)
 	}
 	return setting.Value, nil
 }

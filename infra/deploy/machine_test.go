@@ -2,14 +2,13 @@ package deploy
 
 import (
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/fakeproject"
 	"warren/topology"
 )
 
@@ -19,22 +18,6 @@ const singleEngineState = `{"version": 3, "deployment": {"manifest": {}, "resour
 	{"urn": "urn:pulumi:dev::warren::pulumi:index:Stash::owner", "type": "pulumi:index:Stash",
 		"outputs": {"output": "0123"}},
 	{"urn": "urn:pulumi:dev::warren::N$c::data", "type": "docker:index/volume:Volume", "outputs": {"name": "data1"}}]}}`
-
-// startEngineWithVolumes starts a fake Docker engine that has no containers, and returns its address.
-// volumes lists the engine's volumes, as JSON objects separated by commas.
-func startEngineWithVolumes(t *testing.T, volumes string) string {
-	t.Helper()
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case strings.HasSuffix(r.URL.Path, "/volumes"):
-			_, _ = w.Write([]byte(`{"Volumes": [` + volumes + `]}`))
-		case strings.HasSuffix(r.URL.Path, "/containers/json"), strings.HasSuffix(r.URL.Path, "/networks"):
-			_, _ = w.Write([]byte(`[]`))
-		}
-	}))
-	t.Cleanup(server.Close)
-	return strings.Replace(server.URL, "http://", "tcp://", 1)
-}
 
 // On the wrong machine, `warren up` would create a second, empty cluster, and `warren down` would remove a
 // running cluster from the state. If another clone has a stack with the same name on that machine, its
@@ -62,20 +45,20 @@ func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv(topology.LostVariable, "")
 			p := newProject(t, singleEngineState)
-			t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, c.volumes))
+			t.Setenv("DOCKER_HOST", fakeproject.StartEngineWithVolumes(t, c.volumes))
 			s, output := p.openWith("dev", Options{Lost: c.lost})
 			err := s.Down(t.Context())
 			if c.wantErr != "" {
 				require.ErrorContains(t, err, c.wantErr)
-				assert.NotContains(t, p.calls(), "pulumi destroy")
+				assert.NotContains(t, p.Calls(), "pulumi destroy")
 				output, err := p.up(Options{Lost: c.lost})
 				require.Error(t, err)
 				assert.Contains(t, output, strings.Replace(c.wantErr, "warren down", "warren up", 1))
 				return
 			}
 			require.NoError(t, err, output)
-			assert.Contains(t, p.calls(), "pulumi destroy")
-			assert.NotContains(t, p.calls(), "--lost")
+			assert.Contains(t, p.Calls(), "pulumi destroy")
+			assert.NotContains(t, p.Calls(), "--lost")
 		})
 	}
 }
@@ -101,11 +84,11 @@ func TestMachineCheckAsksPulumiForTheEngineAddress(t *testing.T) {
 		t.Run(file, func(t *testing.T) {
 			t.Setenv(topology.LostVariable, "")
 			p := newProject(t, singleEngineState)
-			p.write("Pulumi.dev.yaml", file)
+			p.Write("Pulumi.dev.yaml", file)
 			s, _ := p.open("dev")
 			require.Error(t, s.Down(t.Context()), "a check that cannot read the address has not passed")
-			address := startEngineWithVolumes(t, `{"Name": "warren-dev-rabbit1-data"}`)
-			p.fakePulumi(`[[ $* != "config get "* ]] || echo '{"value": "` + address + `"}'`)
+			address := fakeproject.StartEngineWithVolumes(t, `{"Name": "warren-dev-rabbit1-data"}`)
+			p.FakePulumi(`[[ $* != "config get "* ]] || echo '{"value": "` + address + `"}'`)
 			assert.Equal(t, wantRefusal, s.Down(t.Context()) != nil)
 		})
 	}
@@ -120,13 +103,13 @@ func TestDockerContextIsRefusedBeforePulumiUsesIt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("DOCKER_CONTEXT", c.variable)
 			p := newProject(t, interruptedState)
-			p.write("Pulumi.dev.yaml", c.file)
+			p.Write("Pulumi.dev.yaml", c.file)
 			s, _ := p.open("dev")
 			require.ErrorContains(t, s.Down(t.Context()), c.remedy)
 			output, err := p.up(Options{})
 			require.Error(t, err)
 			assert.Contains(t, output, c.remedy)
-			assert.NotRegexp(t, "pulumi (refresh|destroy|up)", p.calls())
+			assert.NotRegexp(t, "pulumi (refresh|destroy|up)", p.Calls())
 		})
 	}
 }

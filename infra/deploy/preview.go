@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"warren/infra/pulumistate"
 	"warren/topology"
 )
 
@@ -25,11 +26,11 @@ func (s *Stack) Preview(ctx context.Context) error {
 }
 
 func (s *Stack) preparePreview(ctx context.Context) error {
-	if err := s.prepareFiles(); err != nil {
+	if err := s.PrepareFiles(); err != nil {
 		return err
 	}
-	_, err := s.exportState(ctx)
-	if errors.Is(err, errNoStack) {
+	_, err := s.ExportState(ctx)
+	if errors.Is(err, ErrNoStack) {
 		err = s.create(ctx)
 	}
 	return err
@@ -109,7 +110,7 @@ func (s *Stack) Summarize(ctx context.Context) (Summary, error) {
 }
 
 // previewResult is the output of `pulumi preview --json`.
-type previewResult object
+type previewResult pulumistate.Object
 
 // previewSilently previews the deployment without printing anything. It fails if the stack cannot be
 // deployed.
@@ -135,9 +136,9 @@ func (p previewResult) diagnostics() (text string) {
 // messages returns the distinct diagnostics with the given severities. It omits Pulumi's remark on where it
 // has found a plugin.
 func (p previewResult) messages(severities ...string) (messages []string) {
-	for _, d := range object(p).list("diagnostics") {
-		message := strings.TrimSpace(d.text("message"))
-		isWanted := slices.Contains(severities, cmp.Or(d.text("severity"), "info"))
+	for _, d := range pulumistate.Object(p).List("diagnostics") {
+		message := strings.TrimSpace(d.Text("message"))
+		isWanted := slices.Contains(severities, cmp.Or(d.Text("severity"), "info"))
 		if isWanted && !strings.Contains(message, " from $PATH at ") && !slices.Contains(messages, message) {
 			messages = append(messages, message)
 		}
@@ -147,17 +148,17 @@ func (p previewResult) messages(severities ...string) (messages []string) {
 
 // resourceChanges returns the previewed changes of containers, volumes and networks.
 func (p previewResult) resourceChanges() (changes []ResourceChange) {
-	types := map[string]string{containerType: "container", volumeType: "volume", networkType: "network"}
-	for _, step := range object(p).list("steps") {
-		action, resource := step.text("op"), step.object("oldState")
+	for _, step := range pulumistate.Object(p).List("steps") {
+		action, resource := step.Text("op"), step.Object("oldState")
 		if action == "create" {
-			resource = step.object("newState")
+			resource = step.Object("newState")
 		}
-		inputs := resource.object("inputs")
-		change := ResourceChange{Action: action, Type: types[resource.text("type")], Name: inputs.text("name")}
-		for _, label := range inputs.list("labels") {
-			if label.text("label") == topology.LabelRole {
-				change.Role = label.text("value")
+		inputs := resource.Object("inputs")
+		change := ResourceChange{Action: action, Type: pulumistate.DockerKinds[resource.Text("type")],
+			Name: inputs.Text("name")}
+		for _, label := range inputs.List("labels") {
+			if label.Text("label") == topology.LabelRole {
+				change.Role = label.Text("value")
 			}
 		}
 		change.DisconnectsClients = change.Type == "container" && change.isDisruptive()
@@ -174,7 +175,7 @@ func (p previewResult) summary(stack string, definitions []string) Summary {
 		Stack: stack, Resources: []ResourceChange{}, Definitions: append([]string{}, definitions...),
 		Warnings: []string{},
 	}
-	for operation := range object(p).object("changeSummary") {
+	for operation := range pulumistate.Object(p).Object("changeSummary") {
 		summary.HasChanges = summary.HasChanges || operation != "same" && operation != "read"
 	}
 	for _, change := range slices.DeleteFunc(p.resourceChanges(), ResourceChange.isBookkeeping) {

@@ -9,13 +9,14 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/infra/pulumistate"
 	"warren/topology"
 )
 
 func TestASummarySaysWhoseClientsAreDisconnected(t *testing.T) {
 	step := func(op, name, role string) string {
 		state := fmt.Sprintf(`{"type": %q, "inputs": {"name": %q, "labels": [{"label": %q, "value": %q}]}}`,
-			containerType, name, topology.LabelRole, role)
+			pulumistate.ContainerType, name, topology.LabelRole, role)
 		return fmt.Sprintf(`{"op": %q, "oldState": %s, "newState": %[2]s}`, op, state)
 	}
 	summarize := func(changes string, steps ...string) Summary {

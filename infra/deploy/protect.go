@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"warren/infra/pulumistate"
 )
 
 // ProtectedError is returned by an attempt to destroy a protected stack.
@@ -24,21 +26,21 @@ func (e *ProtectedError) Error() string {
 // unprotect returns a [ProtectedError] if warren:protect is set and the stack is deployed. Otherwise it
 // clears Pulumi's own protect flag, which the last deployment may have set on a resource, and returns the
 // resulting Pulumi state.
-func (s *Stack) unprotect(ctx context.Context, st state) (state, error) {
-	if s.settings.protected() && (len(st.ofType(volumeType)) > 0 || st.lastDeployment().Deployed) {
+func (s *Stack) unprotect(ctx context.Context, st pulumistate.State) (pulumistate.State, error) {
+	if s.settings.Protected() && (len(st.OfType(pulumistate.VolumeType)) > 0 || st.LastDeployment().Deployed) {
 		return nil, &ProtectedError{s.name, "all its messages"}
 	}
-	resources := st.resources()
-	i := slices.IndexFunc(resources, func(r object) bool { return r["protect"] == true })
+	resources := st.Resources()
+	i := slices.IndexFunc(resources, func(r pulumistate.Object) bool { return r["protect"] == true })
 	if i < 0 {
 		return st, nil
 	}
-	urn := resources[i].text("urn")
+	urn := resources[i].Text("urn")
 	_, err := s.pulumi(ctx, s.workDir, nil, "state", "unprotect", "--yes", "--stack", s.reference, urn)
 	if err != nil {
 		return nil, fmt.Errorf("removing the protection from stack %s: %w", s.name, err)
 	}
-	return s.exportState(ctx)
+	return s.ExportState(ctx)
 }
 
 // disruptions describes the previewed steps that disconnect clients or delete a node's data.

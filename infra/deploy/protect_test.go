@@ -4,6 +4,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+
+	"warren/infra/pulumistate"
+	"warren/infra/stackfile"
 )
 
 // protectedState is the Pulumi state of a protected stack with a volume. Pulumi's protect option is set on
@@ -15,7 +18,7 @@ const protectedState = `{"version": 3, "deployment": {"resources": [
 func TestAFlagDoesNotLiftTheProtection(t *testing.T) {
 	p := newProject(t, protectedState)
 	for _, setting := range []string{"warren:protect=false", "protect=false"} {
-		_, err := readSettings(p.file("."), "dev", []string{setting})
+		_, err := stackfile.Read(p.File("."), "dev", []string{setting})
 		assert.ErrorContains(t, err, "write this setting into Pulumi.dev.yaml")
 	}
 }
@@ -28,16 +31,16 @@ func TestDestroyNeedsProtectFalseInTheStackFile(t *testing.T) {
 		"config: {warren:protect: false}": false, "config: {protect: false}": false,
 	} {
 		p := newProject(t, protectedState)
-		p.write("Pulumi.dev.yaml", stackFileText)
+		p.Write("Pulumi.dev.yaml", stackFileText)
 		s, _ := p.open("dev")
 		state := p.state(s)
 		_, err := s.unprotect(t.Context(), state)
 		if wantRefusal {
 			assert.ErrorContains(t, err, "write `warren:protect: false` into Pulumi.dev.yaml", stackFileText)
-			assert.NotContains(t, p.calls(), "unprotect", stackFileText)
+			assert.NotContains(t, p.Calls(), "unprotect", stackFileText)
 		} else {
 			assert.NoError(t, err, stackFileText)
-			assert.Contains(t, p.calls(), "state unprotect --yes --stack dev guard\n", stackFileText)
+			assert.Contains(t, p.Calls(), "state unprotect --yes --stack dev guard\n", stackFileText)
 		}
 	}
 }
@@ -46,14 +49,14 @@ func TestDisruptingAProtectedStackNeedsYesWithoutATerminal(t *testing.T) {
 	// up deploys a protected stack whose preview shows the operation op on a container with the given role. It
 	// returns the output and the Pulumi commands that were run.
 	up := func(op, role string, yes bool) (output, calls string) {
-		p := newProject(t, `{"deployment": {"resources": [{"type": "`+containerType+`"}]}}`)
-		p.write("Pulumi.dev.yaml", "config: {}")
+		p := newProject(t, `{"deployment": {"resources": [{"type": "`+pulumistate.ContainerType+`"}]}}`)
+		p.Write("Pulumi.dev.yaml", "config: {}")
 		// The script answers `pulumi preview` with a single step, on a container named "c".
-		p.fakePulumi(`[[ $* != "preview "* ]] || { echo '{"steps": [{"op": "` + op + `", "oldState": {"type": "` +
-			containerType + `", "inputs": {"name": "c", "labels": [{"label": "warren.role", "value": "` + role +
+		p.FakePulumi(`[[ $* != "preview "* ]] || { echo '{"steps": [{"op": "` + op + `", "oldState": {"type": "` +
+			pulumistate.ContainerType + `", "inputs": {"name": "c", "labels": [{"label": "warren.role", "value": "` + role +
 			`"}]}}}]}'; exit; }`)
 		output, _ = p.up(Options{Yes: yes})
-		return output, p.calls()
+		return output, p.Calls()
 	}
 	for _, op := range []string{"replace", "delete"} {
 		output, calls := up(op, "node", false)

@@ -24,8 +24,8 @@ import (
 // the secrets in an exported state, and kill a run ten seconds after an interrupt, when a container may
 // still be starting.
 
-// errNoStack means that the stack does not exist in Pulumi's backend.
-var errNoStack = errors.New("no such stack")
+// ErrNoStack means that the stack does not exist in Pulumi's backend.
+var ErrNoStack = errors.New("no such stack")
 
 // noPromptFlags make Pulumi start without a preview or a confirmation.
 var noPromptFlags = []string{"--yes", "--skip-preview"}
@@ -46,7 +46,7 @@ func checkFlags(flags []string) error {
 	return nil
 }
 
-// stackFlags returns the flags that select the stack, and the copy of Pulumi.<stack>.yaml that copyFiles
+// stackFlags returns the flags that select the stack, and the copy of Pulumi.<stack>.yaml that CopyFiles
 // has put into s.workDir.
 func (s *Stack) stackFlags() []string {
 	return []string{"--stack", s.reference, "--config-file", filepath.Join(s.workDir, project.StackFile(s.name))}
@@ -125,7 +125,7 @@ func (s *Stack) pulumiError(ctx context.Context, verb string, err error, stderr 
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case strings.Contains(stderr, "no stack named"):
-		return errNoStack
+		return ErrNoStack
 	case stderr == "":
 		return err
 	}

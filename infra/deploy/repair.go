@@ -9,19 +9,21 @@ import (
 	"github.com/moby/moby/client"
 
 	"warren/infra/preflight"
+	"warren/infra/pulumistate"
+	"warren/infra/stackfile"
 	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/topology"
 )
 
 // repair makes the state agree with the engines where a difference would make the next run fail.
-func (s *Stack) repair(ctx context.Context, st state) (err error) {
+func (s *Stack) repair(ctx context.Context, st pulumistate.State) (err error) {
 	// The later steps rewrite the state with `pulumi stack import`, which would drop any pending operations.
-	if len(st.pending()) > 0 {
+	if len(st.Pending()) > 0 {
 		if err := s.resolvePending(ctx, st); err != nil {
 			return err
 		}
-		st, err = s.exportState(ctx)
+		st, err = s.ExportState(ctx)
 		if err != nil {
 			return err
 		}
@@ -33,9 +35,9 @@ func (s *Stack) repair(ctx context.Context, st state) (err error) {
 }
 
 // resolvePending cleans up the leftovers of a killed run.
-func (s *Stack) resolvePending(ctx context.Context, st state) (err error) {
+func (s *Stack) resolvePending(ctx context.Context, st pulumistate.State) (err error) {
 	st, err = s.exportIfIdle(ctx, st)
-	if err != nil || len(st.pending()) == 0 {
+	if err != nil || len(st.Pending()) == 0 {
 		return err
 	}
 	unreachable, err := s.removeOrphans(ctx, st)
@@ -45,8 +47,8 @@ func (s *Stack) resolvePending(ctx context.Context, st state) (err error) {
 	// A refresh needs every engine to be reachable. If one is not, just drop the pending operations. The
 	// Pulumi program detects missing resources by itself.
 	if len(unreachable) > 0 {
-		delete(st.deployment(), pendingOperations)
-		return s.importState(ctx, st)
+		delete(st.Deployment(), pulumistate.PendingOperations)
+		return s.ImportState(ctx, st)
 	}
 	refresh := append([]string{"refresh", "--yes", "--skip-preview", "--clear-pending-creates"},
 		s.stackFlags()...)
@@ -59,18 +61,18 @@ func (s *Stack) resolvePending(ctx context.Context, st state) (err error) {
 // host was unreachable during the last deployment has the placeholder [topology.UnreachableEngine] instead,
 // which is replaced if the host is reachable now. The Pulumi program restores the addresses too, but it
 // does not run during a destroy, and it does not declare the provider of a host that is being removed.
-func (s *Stack) restoreEngineAddresses(ctx context.Context, st state) error {
-	hosts := st.lastDeployment().Hosts
+func (s *Stack) restoreEngineAddresses(ctx context.Context, st pulumistate.State) error {
+	hosts := st.LastDeployment().Hosts
 	changed := false
-	for _, provider := range st.ofType(providerType) {
-		i := slices.IndexFunc(hosts, func(h topology.Host) bool { return h.Name == provider.host() })
-		if i < 0 || provider.object("inputs").text("host") != topology.UnreachableEngine {
+	for _, provider := range st.OfType(pulumistate.ProviderType) {
+		i := slices.IndexFunc(hosts, func(h topology.Host) bool { return h.Name == provider.Host() })
+		if i < 0 || provider.Object("inputs").Text("host") != topology.UnreachableEngine {
 			continue
 		}
 		if len(preflight.Unreachable(ctx, hosts[i:i+1])) > 0 {
 			continue
 		}
-		for _, properties := range []object{provider.object("inputs"), provider.object("outputs")} {
+		for _, properties := range []pulumistate.Object{provider.Object("inputs"), provider.Object("outputs")} {
 			if properties == nil {
 				continue
 			}
@@ -84,26 +86,7 @@ func (s *Stack) restoreEngineAddresses(ctx context.Context, st state) error {
 	if !changed {
 		return nil
 	}
-	return s.importState(ctx, st)
-}
-
-// pendingCreates returns the names of the resources of a type whose creation was started but not finished.
-func (st state) pendingCreates(resourceType string) (names []string) {
-	for _, operation := range st.pending() {
-		resource := operation.object("resource")
-		name := resource.object("inputs").text("name")
-		if operation.text("type") == "creating" && resource.text("type") == resourceType && name != "" {
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
-// isOrphan reports whether a Docker object is missing from this Pulumi state and does not belong to another
-// state either.
-func (st state) isOrphan(id string, labels map[string]string) bool {
-	known := slices.ContainsFunc(st.resources(), func(r object) bool { return r.text("id") == id })
-	return !known && !preflight.IsForeign(labels, st.lastDeployment().Owner)
+	return s.ImportState(ctx, st)
 }
 
 // isAdoptableNode reports whether an orphan is a running node that [Stack.adoptMissing] adds to the state.
@@ -118,14 +101,14 @@ func isAdoptableNode(last preflight.LastDeployment, c container.Summary) bool {
 // data. Volumes are kept, because they contain data, and because creating a volume that already exists
 // succeeds. A running node is only removed together with its stack. removeOrphans returns the names of the
 // hosts that it could not reach.
-func (s *Stack) removeOrphans(ctx context.Context, st state) (unreachable []string, err error) {
-	hosts, unreachable, err := s.reachableHosts(ctx)
+func (s *Stack) removeOrphans(ctx context.Context, st pulumistate.State) (unreachable []string, err error) {
+	hosts, unreachable, err := s.ReachableHosts(ctx)
 	if err != nil {
 		return nil, err
 	}
 	// A stack on one machine has no hosts, and uses the engine in its settings.
 	if len(hosts) == 0 && len(unreachable) == 0 {
-		hosts = []topology.Host{{Engine: s.settings.values[engineKey]}}
+		hosts = []topology.Host{{Engine: s.settings.Values[stackfile.EngineKey]}}
 	}
 	return unreachable, parallel.Each(hosts, func(h topology.Host) error {
 		docker, err := engine.Connect(h)
@@ -138,14 +121,14 @@ func (s *Stack) removeOrphans(ctx context.Context, st state) (unreachable []stri
 }
 
 // removeOrphansFrom removes the orphans on one engine.
-func (s *Stack) removeOrphansFrom(ctx context.Context, docker *engine.Client, st state) error {
-	for _, name := range st.pendingCreates(containerType) {
+func (s *Stack) removeOrphansFrom(ctx context.Context, docker *engine.Client, st pulumistate.State) error {
+	for _, name := range st.PendingCreates(pulumistate.ContainerType) {
 		matches, err := docker.Containers(ctx, s.nameFilter(name))
 		if err != nil {
 			return err
 		}
 		for _, c := range matches {
-			if !st.isOrphan(c.ID, c.Labels) || isAdoptableNode(st.lastDeployment(), c) {
+			if !st.IsOrphan(c.ID, c.Labels) || isAdoptableNode(st.LastDeployment(), c) {
 				continue
 			}
 			isNode := c.Labels[topology.LabelRole] == topology.RoleNode
@@ -161,13 +144,13 @@ func (s *Stack) removeOrphansFrom(ctx context.Context, docker *engine.Client, st
 			}
 		}
 	}
-	for _, name := range st.pendingCreates(networkType) {
+	for _, name := range st.PendingCreates(pulumistate.NetworkType) {
 		matches, err := docker.Networks(ctx, s.nameFilter(name))
 		if err != nil {
 			return err
 		}
 		for _, n := range matches {
-			if !st.isOrphan(n.ID, n.Labels) {
+			if !st.IsOrphan(n.ID, n.Labels) {
 				continue
 			}
 			s.reportOrphan("network", name)

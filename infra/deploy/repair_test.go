@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/infra/preflight"
+	"warren/infra/pulumistate"
 	"warren/internal/engine"
 	"warren/test/enginetest"
 	"warren/topology"
@@ -36,19 +37,19 @@ const interruptedState = `{"version": 3, "deployment": {
 			"name": "warren-dev-rabbit2"}}}
 	]}}`
 
-func mustParseState(t *testing.T, text string) state {
+func mustParseState(t *testing.T, text string) pulumistate.State {
 	t.Helper()
-	st, err := parseState([]byte(text))
+	st, err := pulumistate.Parse([]byte(text))
 	require.NoError(t, err)
 	return st
 }
 
 func TestPendingOperationsOfAKilledRun(t *testing.T) {
 	st := mustParseState(t, interruptedState)
-	assert.Equal(t, []string{"warren-dev-rabbit1"}, st.pendingCreates(containerType))
-	assert.Equal(t, []string{"warren-dev"}, st.pendingCreates(networkType))
-	assert.Equal(t, "0123", st.lastDeployment().Owner)
-	assert.Empty(t, mustParseState(t, emptyState).pending())
+	assert.Equal(t, []string{"warren-dev-rabbit1"}, st.PendingCreates(pulumistate.ContainerType))
+	assert.Equal(t, []string{"warren-dev"}, st.PendingCreates(pulumistate.NetworkType))
+	assert.Equal(t, "0123", st.LastDeployment().Owner)
+	assert.Empty(t, mustParseState(t, emptyState).Pending())
 }
 
 // fakeEngine is a Docker engine that records what is stopped and removed.

@@ -2,13 +2,9 @@ package preflight
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 
-	cerrdefs "github.com/containerd/errdefs"
-
-	"warren/internal/engine"
 	"warren/internal/plan"
 	"warren/topology"
 )
@@ -17,7 +13,7 @@ import (
 // name. A generation is a label value that Warren changes in order to make Pulumi replace a container. See
 // jobGeneration for when the generation of a job changes.
 func (s *LiveState) AgentJobGeneration(host, container string, desired plan.Desired) string {
-	return s.jobGeneration(ObjectKey{host, container}, s.hasWork(desired))
+	return s.jobGeneration(ObjectKey{host, container}, s.HasWork(desired))
 }
 
 // ConfigJobGeneration returns the generation of the job that configures a load balancer. See jobGeneration
@@ -26,10 +22,10 @@ func (s *LiveState) ConfigJobGeneration(b topology.Balancer) string {
 	return s.jobGeneration(ObjectKey{b.Host, b.ConfigJobName()}, false)
 }
 
-// hasWork reports whether the planner finds anything to do for the desired state: an action to perform, a
+// HasWork reports whether the planner finds anything to do for the desired state: an action to perform, a
 // condition to wait for, or a refusal. Waiting for leader elections and lagging replicas does not count,
 // because a busy cluster has them all the time. Waiting for a stopped replica does count.
-func (s *LiveState) hasWork(desired plan.Desired) bool {
+func (s *LiveState) HasWork(desired plan.Desired) bool {
 	decision := plan.Plan(s.Observed, desired)
 	observed := plan.NewEvaluator(s.Observed, desired)
 	decision.Waiting = slices.DeleteFunc(decision.Waiting, func(c plan.Condition) bool {
@@ -144,20 +140,4 @@ func (s *LiveState) OpenFileLimit(cluster *topology.Cluster, host string) int {
 		}
 	}
 	return 0
-}
-
-// CancelReconcile kills the reconcile job of an earlier deployment that was interrupted. Otherwise the job
-// might remove nodes that this deployment adds.
-func (s *LiveState) CancelReconcile(ctx context.Context, docker engine.Group) error {
-	for key, c := range s.Containers {
-		if !c.Running || c.Role != topology.RoleReconcileJob {
-			continue
-		}
-		err := docker.On(key.Host).Kill(ctx, c.ID, "KILL")
-		// A conflict means that the job is no longer running.
-		if err != nil && !cerrdefs.IsNotFound(err) && !cerrdefs.IsConflict(err) {
-			return fmt.Errorf("killing %s from an earlier deployment: %w", key.Name, err)
-		}
-	}
-	return nil
 }

@@ -3,42 +3,16 @@ package preflight
 import (
 	"testing"
 
-	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 
 	"warren/internal/plan"
 	"warren/test/enginetest"
-	"warren/topology"
 )
-
-// A reconcile job that is still running from an interrupted deployment may be working towards a different
-// set of nodes than this deployment, so it must be killed. Other jobs, and jobs that have exited, must be
-// left alone.
-func TestCancelReconcileOnlyKillsARunningReconcileJob(t *testing.T) {
-	docker := &enginetest.Fake{}
-	for _, c := range []struct {
-		role  string
-		state container.ContainerState
-	}{
-		{topology.RoleReconcileJob, container.StateRunning}, {topology.RoleReconcileJob, container.StateExited},
-		{topology.RoleJoinJob, container.StateRunning},
-	} {
-		docker.Containers = append(docker.Containers, container.Summary{
-			ID: c.role + "-" + string(c.state), State: c.state,
-			Labels: map[string]string{topology.LabelStack: enginetest.Stack, topology.LabelRole: c.role},
-		})
-	}
-	live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), LastDeployment{})
-	require.NoError(t, err)
-	require.NoError(t, live.CancelReconcile(t.Context(), docker.Group()))
-	assert.ElementsMatch(t, []string{"reconcile-running"}, docker.Killed)
-}
 
 // A job runs again when its generation changes. The generation is a container label whose only purpose is
 // to make Pulumi replace the container.
 func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
-	cluster := threeNodeCluster(t)
+	cluster := enginetest.ThreeNodeCluster(t)
 	// The empty string is the host name in a stack on a single Docker engine.
 	join := ObjectKey{"", cluster.JoinJobName(cluster.Nodes[0])}
 	reconcile := ObjectKey{"", cluster.ReconcileJobName()}

@@ -1,17 +1,13 @@
 package preflight
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
-	"warren/internal/engine"
 	"warren/internal/english"
 	"warren/internal/plan"
-	"warren/internal/wait"
 	"warren/topology"
 )
 
@@ -45,19 +41,19 @@ func (s *LiveState) CheckData(cluster *topology.Cluster) error {
 		}
 	}
 
-	isRunning := func(name string) bool { return s.node(topology.Node{Name: name}).Running() }
+	isRunning := func(name string) bool { return s.Node(topology.Node{Name: name}).Running() }
 	if len(moving) > 1 && slices.ContainsFunc(moving, isRunning) {
 		problems = append(problems, fmt.Sprintf("%s cannot move to other hosts in one deployment, because the "+
 			"first node to move would look for the others at their new addresses, and could hang while it boots. "+
 			"Move one node in each deployment", english.List(moving)))
 	}
-	if err := checkCopies(s.Observed, moving); err != nil {
+	if err := CheckCopies(s.Observed, moving); err != nil {
 		problems = append(problems, fmt.Sprintf("moving %s to another host deletes the data on the old host, but "+
 			"%v. Restore the previous settings. Then move one node at a time while the cluster is running, after "+
 			"you have replaced each queue that depends on the node with a quorum queue that has three replicas "+
 			"(`warren move-queue`)", english.List(moving), err))
 	}
-	if err := checkCopies(s.Observed, missing); err != nil {
+	if err := CheckCopies(s.Observed, missing); err != nil {
 		problems = append(problems, fmt.Sprintf("the data of %s cannot be found, and %v. Start any nodes that "+
 			"are stopped. If possible, also start the host that has the data, and check its entry in warren:hosts. %s",
 			english.List(missing), err, lostAdvice(cluster.QualifiedStack(), "up")))
@@ -78,7 +74,7 @@ func (s *LiveState) checkClusterContinues(cluster *topology.Cluster) error {
 	var leftBehind []string
 	for _, data := range s.allData() {
 		// The volumes of a first deployment are empty until the nodes have formed a cluster.
-		wasEmptied := s.Last.Formed && s.node(topology.Node{Name: data.node}).HasData.Is(false)
+		wasEmptied := s.Last.Formed && s.Node(topology.Node{Name: data.node}).HasData.Is(false)
 		switch {
 		// Data that is seen twice is not kept either, because Pulumi would delete it under the engine's old name.
 		case !data.inPlace || len(s.dataOf(data.node)) > 1:
@@ -153,8 +149,8 @@ func (s *LiveState) isUnaccountedFor(n topology.Node) bool {
 	return !slices.ContainsFunc(s.dataOf(n.Name), func(d nodeData) bool { return d.host.Name == host })
 }
 
-// checkCopies returns an error unless the cluster has all the data of the named nodes on its other nodes.
-func checkCopies(state plan.State, nodes []string) error {
+// CheckCopies returns an error unless the cluster has all the data of the named nodes on its other nodes.
+func CheckCopies(state plan.State, nodes []string) error {
 	if len(nodes) == 0 {
 		return nil
 	}
@@ -173,43 +169,12 @@ func checkCopies(state plan.State, nodes []string) error {
 	return nil
 }
 
-// AwaitDisposable is the last check before the data of the named nodes is deleted. It observes the cluster
-// again, and returns an error unless RabbitMQ has stopped on these nodes and the other nodes have all their
-// data. Only a stopped node cannot receive a new queue after the check.
-func (s *LiveState) AwaitDisposable(
-	ctx context.Context, docker engine.Group, cluster *topology.Cluster, nodes ...string,
-) error {
-	check := func(ctx context.Context) error {
-		current, err := Observe(ctx, docker, cluster, s.Last, s.Unreachable...)
-		if err != nil {
-			return err
-		}
-		for _, name := range nodes {
-			observed := current.node(topology.Node{Name: name})
-			_, stays := nodeNamed(cluster, name)
-			if observed.Member.Is(true) && !stays {
-				return fmt.Errorf("%s is still a member of the cluster", name)
-			}
-			if observed.Member.Is(true) && observed.Running() {
-				return fmt.Errorf("%s is still running", name)
-			}
-		}
-		return checkCopies(current.Observed, nodes)
-	}
-	// The elections that follow the stop of a node can delay the proof.
-	err := wait.Within(ctx, observeTimeout, time.Second, "proof that the other nodes have it", check)
-	if err != nil {
-		return fmt.Errorf("the data of %s was not deleted: %w", english.List(nodes), err)
-	}
-	return nil
-}
-
 // LeavingNodes returns the names of the nodes that have data, but are no longer in the stack. Pulumi deletes
 // their volumes when the program has succeeded.
 func (s *LiveState) LeavingNodes(cluster *topology.Cluster) []string {
 	var names []string
 	for _, data := range s.allData() {
-		if _, stays := nodeNamed(cluster, data.node); !stays {
+		if _, stays := NodeNamed(cluster, data.node); !stays {
 			names = append(names, data.node)
 		}
 	}

@@ -147,7 +147,7 @@ func (s *LiveState) inspectSite(
 		if v.Name != cluster.VolumeName(topology.Node{Name: name}) {
 			continue
 		}
-		node, inStack := nodeNamed(cluster, name)
+		node, inStack := NodeNamed(cluster, name)
 		at.data = append(at.data, nodeData{
 			node: name, host: at.host, description: "the volume " + v.Name, fingerprint: objects.fingerprint(v),
 			inPlace: at.current && inStack && node.Host == at.host.Name,
@@ -209,8 +209,8 @@ func (o stackObjects) fingerprint(v volume.Volume) string {
 	return strings.Join(parts, " ")
 }
 
-// nodeNamed returns the cluster's node with the given name, and whether there is such a node.
-func nodeNamed(cluster *topology.Cluster, name string) (topology.Node, bool) {
+// NodeNamed returns the cluster's node with the given name, and whether there is such a node.
+func NodeNamed(cluster *topology.Cluster, name string) (topology.Node, bool) {
 	i := slices.IndexFunc(cluster.Nodes, func(n topology.Node) bool { return n.Name == name })
 	if i < 0 {
 		return topology.Node{}, false

@@ -22,9 +22,9 @@ import (
 	"warren/topology"
 )
 
-// observeTimeout limits the time that the agents may take to observe the cluster, which involves examining
+// ObserveTimeout limits the time that the agents may take to observe the cluster, which involves examining
 // every queue.
-const observeTimeout = 2 * time.Minute
+const ObserveTimeout = 2 * time.Minute
 
 // readTimeout limits the time for reading a small file from a node's volume, whose disk may hang.
 const readTimeout = 30 * time.Second
@@ -117,12 +117,12 @@ func Observe(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, last LastDeployment,
 	unreachable ...string,
 ) (*LiveState, error) {
-	return observeFrom(ctx, docker, cluster, "", last, unreachable)
+	return ObserveFrom(ctx, docker, cluster, "", last, unreachable)
 }
 
-// observeFrom is like Observe, but queries the agent of the given node first, because only that agent can
+// ObserveFrom is like Observe, but queries the agent of the given node first, because only that agent can
 // show which peers are reachable from the node's host. If the node's name is empty, no agent is preferred.
-func observeFrom(
+func ObserveFrom(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, preferredNode string,
 	last LastDeployment,
 	unreachable []string,
@@ -166,7 +166,7 @@ func observeFrom(
 	for i := range live.Observed.Nodes {
 		n := &live.Observed.Nodes[i]
 		n.Deployed = plan.Known(slices.Contains(last.Nodes, n.Name.Host()))
-		_, stays := nodeNamed(cluster, n.Name.Host())
+		_, stays := NodeNamed(cluster, n.Name.Host())
 		if _, known := n.ClusterID.Get(); !known && !stays {
 			n.ClusterID = recordedClusterID(ctx, engines, containers, n.Name)
 		}
@@ -246,7 +246,7 @@ func queryAgents(
 	ctx context.Context, engines map[string]*engine.Client, cluster *topology.Cluster,
 	containers []container.Summary, preferredNode string,
 ) (best plan.State) {
-	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ObserveTimeout)
 	defer cancel()
 	nodes := Nodes(cluster.Nodes)
 	for _, c := range containers {

@@ -17,13 +17,6 @@ import (
 	"warren/topology/stackconfig"
 )
 
-func threeNodeCluster(t *testing.T) *topology.Cluster {
-	t.Helper()
-	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{})
-	require.NoError(t, err)
-	return cluster
-}
-
 // orderOf returns the groups of nodes that a deployment would start or restart together, in order, as lists
 // of node names.
 func orderOf(t *testing.T, docker *enginetest.Fake, cluster *topology.Cluster) [][]string {
@@ -45,19 +38,21 @@ func orderOf(t *testing.T, docker *enginetest.Fake, cluster *topology.Cluster) [
 
 func TestNodesOfANewClusterStartTogether(t *testing.T) {
 	assert.Equal(t, [][]string{{"rabbit1", "rabbit2", "rabbit3"}},
-		orderOf(t, &enginetest.Fake{}, threeNodeCluster(t)))
+		orderOf(t, &enginetest.Fake{}, enginetest.ThreeNodeCluster(t)))
 }
 
 func TestServingNodesAreRestartedOneAtATime(t *testing.T) {
 	docker := &enginetest.Fake{VolumeCount: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
-	assert.Equal(t, [][]string{{"rabbit1"}, {"rabbit2"}, {"rabbit3"}}, orderOf(t, docker, threeNodeCluster(t)))
+	assert.Equal(t, [][]string{{"rabbit1"}, {"rabbit2"}, {"rabbit3"}},
+		orderOf(t, docker, enginetest.ThreeNodeCluster(t)))
 }
 
 func TestANodeThatIsDownComesFirst(t *testing.T) {
 	nodes := enginetest.Nodes("healthy", "healthy", "healthy")
 	nodes[1].State, nodes[1].Status = container.StateExited, "Exited (0) 1 minute ago"
 	docker := &enginetest.Fake{VolumeCount: 3, Containers: nodes}
-	assert.Equal(t, [][]string{{"rabbit2"}, {"rabbit1"}, {"rabbit3"}}, orderOf(t, docker, threeNodeCluster(t)))
+	assert.Equal(t, [][]string{{"rabbit2"}, {"rabbit1"}, {"rabbit3"}},
+		orderOf(t, docker, enginetest.ThreeNodeCluster(t)))
 }
 
 func TestNodesThatAreAllStoppedStartTogether(t *testing.T) {
@@ -66,7 +61,8 @@ func TestNodesThatAreAllStoppedStartTogether(t *testing.T) {
 		nodes[i].State, nodes[i].Status = container.StateExited, "Exited (0) 1 minute ago"
 	}
 	docker := &enginetest.Fake{VolumeCount: 3, Containers: nodes}
-	assert.Equal(t, [][]string{{"rabbit1", "rabbit2", "rabbit3"}}, orderOf(t, docker, threeNodeCluster(t)))
+	assert.Equal(t, [][]string{{"rabbit1", "rabbit2", "rabbit3"}},
+		orderOf(t, docker, enginetest.ThreeNodeCluster(t)))
 }
 
 // A container's series label names the RabbitMQ release series of its image. If RabbitMQ has never run in
@@ -91,7 +87,7 @@ func TestTheSeriesLabelOnlyCountsIfRabbitMQHasRun(t *testing.T) {
 			nodes[i].Labels[topology.LabelSeries] = "4.0"
 		}
 		docker := &enginetest.Fake{VolumeCount: 3, Containers: nodes}
-		live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), LastDeployment{})
+		live, err := Observe(t.Context(), docker.Group(), enginetest.ThreeNodeCluster(t), LastDeployment{})
 		require.NoError(t, err)
 		_, known := live.Observed.Nodes[0].Version.Get()
 		assert.Equal(t, wantKnown, known, status)
@@ -105,9 +101,9 @@ func TestEmptyNodesCannotOutvoteTheOnlyNodeWithData(t *testing.T) {
 	nodes[0].State, nodes[0].Status = container.StateExited, "Exited (0) 1 minute ago"
 	docker := &enginetest.Fake{VolumeCount: 1, Containers: nodes}
 	last := LastDeployment{Deployed: true, Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}}
-	live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), last)
+	live, err := Observe(t.Context(), docker.Group(), enginetest.ThreeNodeCluster(t), last)
 	require.NoError(t, err)
-	_, err = live.Order(threeNodeCluster(t))
+	_, err = live.Order(enginetest.ThreeNodeCluster(t))
 	assert.ErrorContains(t, err, "rabbit1")
 }
 
@@ -126,7 +122,8 @@ func TestTheAgentsViewOverridesTheHealthCheck(t *testing.T) {
 		VolumeCount: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
 		Run: enginetest.Prints(string(text)),
 	}
-	assert.Equal(t, [][]string{{"rabbit3"}, {"rabbit1"}, {"rabbit2"}}, orderOf(t, docker, threeNodeCluster(t)),
+	assert.Equal(t, [][]string{{"rabbit3"}, {"rabbit1"}, {"rabbit2"}},
+		orderOf(t, docker, enginetest.ThreeNodeCluster(t)),
 		"rabbit3 has a healthy container, but RabbitMQ is stopped in it")
 	require.NotEmpty(t, docker.Execs)
 	assert.Equal(t, "rabbitmq", docker.Execs[0].User)
@@ -136,12 +133,12 @@ func TestTheAgentsViewOverridesTheHealthCheck(t *testing.T) {
 // of another cluster's messages.
 func TestAStoppedNodeIsNotRemovedWithTheDataOfAnotherCluster(t *testing.T) {
 	var view plan.State
-	require.NoError(t, json.Unmarshal([]byte(agentView(t)), &view))
+	require.NoError(t, json.Unmarshal([]byte(enginetest.AgentView(t)), &view))
 	stopped := plan.Node{Name: "rabbit@rabbit4", State: plan.Down, Member: plan.Known(false)}
 	view.Nodes = append(view.Nodes, stopped)
 	text, err := json.Marshal(view)
 	require.NoError(t, err)
-	cluster := threeNodeCluster(t)
+	cluster := enginetest.ThreeNodeCluster(t)
 	removeNode := func(clusterID string) error {
 		docker := &enginetest.Fake{
 			VolumeCount: 4, Containers: enginetest.Nodes("healthy", "healthy", "healthy", "exited"),
@@ -187,7 +184,7 @@ func TestNewNodesCauseNoExtraQueries(t *testing.T) {
 
 // A container's generation is a label that Warren increments in order to make Pulumi replace the container.
 func TestContainersGetAnotherGenerationWhenTheyAreStopped(t *testing.T) {
-	cluster := threeNodeCluster(t)
+	cluster := enginetest.ThreeNodeCluster(t)
 	// Each key is the container's state followed by its status. Each value is the expected generation.
 	for status, want := range map[string]string{
 		"running Up 5 minutes (healthy)":          "7",

@@ -55,7 +55,7 @@ func (s *LiveState) plan(cluster *topology.Cluster, replacedNodes ...plan.NodeNa
 		observed.Nodes[i].Owner = plan.Maybe[string]{}
 	}
 	desired := Desired(cluster, "", "")
-	s.addHostChanges(cluster, &desired)
+	s.AddHostChanges(cluster, &desired)
 	desired.ChangedNodes = slices.Concat(replacedNodes, desired.MovedNodes)
 	decision := plan.Plan(observed, desired)
 	if refusals := decisionProblems(decision); len(refusals) > 0 {
@@ -67,7 +67,7 @@ func (s *LiveState) plan(cluster *topology.Cluster, replacedNodes ...plan.NodeNa
 // Problems returns the reasons why the planner refuses a deployment or cannot plan it yet, and reports
 // objects that belong to another Pulumi state.
 func (s *LiveState) Problems(cluster *topology.Cluster, desired plan.Desired) []string {
-	s.addHostChanges(cluster, &desired)
+	s.AddHostChanges(cluster, &desired)
 	view, foreign := s.withOwners(desired.Owner)
 	texts := decisionProblems(plan.Plan(view, desired))
 	if len(foreign) > 0 && len(texts) == 0 {
@@ -91,8 +91,8 @@ func decisionProblems(decision plan.Decision) []string {
 	return texts
 }
 
-// addHostChanges adds the unreachable nodes, and the nodes that move to another host, to the desired state.
-func (s *LiveState) addHostChanges(cluster *topology.Cluster, desired *plan.Desired) {
+// AddHostChanges adds the unreachable nodes, and the nodes that move to another host, to the desired state.
+func (s *LiveState) AddHostChanges(cluster *topology.Cluster, desired *plan.Desired) {
 	for _, n := range cluster.Nodes {
 		name := plan.NodeName(n.NodeName())
 		if s.IsUnreachable(n.Host) {
@@ -104,8 +104,8 @@ func (s *LiveState) addHostChanges(cluster *topology.Cluster, desired *plan.Desi
 	}
 }
 
-// node returns the observed state of a node, or the zero value if the node was not observed.
-func (s *LiveState) node(n topology.Node) plan.Node {
+// Node returns the observed state of a node, or the zero value if the node was not observed.
+func (s *LiveState) Node(n topology.Node) plan.Node {
 	i := slices.IndexFunc(s.Observed.Nodes, func(v plan.Node) bool { return string(v.Name) == n.NodeName() })
 	if i < 0 {
 		return plan.Node{}

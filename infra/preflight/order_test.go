@@ -68,7 +68,8 @@ func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 	cluster := threeHostCluster(t)
 	nodes := enginetest.Nodes("healthy", "healthy")
 	// h3 is unreachable, and rabbit1's agent reports that rabbit3 is down.
-	h1 := &enginetest.Fake{Containers: nodes[:1], Run: enginetest.Prints(agentView(t, "rabbit@rabbit3"))}
+	h1 := &enginetest.Fake{Containers: nodes[:1],
+		Run: enginetest.Prints(enginetest.AgentView(t, "rabbit@rabbit3"))}
 	h2 := &enginetest.Fake{Containers: nodes[1:]}
 	live, err := Observe(t.Context(), engine.Group{h1.ClientFor("h1"), h2.ClientFor("h2")}, cluster,
 		LastDeployment{Deployed: true, Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}}, "h3")
@@ -84,12 +85,12 @@ func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 func TestANodeThatMovesHasItsData(t *testing.T) {
 	cluster := threeHostCluster(t)
 	docker := &enginetest.Fake{
-		Containers: enginetest.Nodes("healthy", "healthy"), Run: enginetest.Prints(agentView(t)),
+		Containers: enginetest.Nodes("healthy", "healthy"), Run: enginetest.Prints(enginetest.AgentView(t)),
 	}
 	live, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{Deployed: true,
 		Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, NodeHosts: map[string]string{"rabbit3": "h9"}})
 	require.NoError(t, err)
-	moved := live.node(cluster.Nodes[2])
+	moved := live.Node(cluster.Nodes[2])
 	assert.True(t, moved.HasData.Is(true))
 	// "id" is the cluster ID in the report that agentView returns.
 	assert.True(t, moved.ClusterID.Is("id"))

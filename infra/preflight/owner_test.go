@@ -41,10 +41,11 @@ func TestResourcesOfAnotherStateAreRefused(t *testing.T) {
 				}
 			}
 			docker := &enginetest.Fake{VolumeCount: 3, VolumeLabels: labels, Containers: containers}
-			live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), tc.last)
+			live, err := Observe(t.Context(), docker.Group(), enginetest.ThreeNodeCluster(t), tc.last)
 			require.NoError(t, err)
 			// The empty argument is the Erlang cookie, which does not matter here.
-			problems := live.Problems(threeNodeCluster(t), Desired(threeNodeCluster(t), "", thisOwner))
+			problems := live.Problems(enginetest.ThreeNodeCluster(t),
+				Desired(enginetest.ThreeNodeCluster(t), "", thisOwner))
 			if tc.refused == "" {
 				assert.Empty(t, problems)
 				return
@@ -61,13 +62,16 @@ func TestANetworkOfAnotherStateIsRefused(t *testing.T) {
 	docker := &enginetest.Fake{Networks: []network.Network{{
 		Name: "warren-test", Labels: map[string]string{topology.LabelStack: "test", topology.LabelOwner: "4567"},
 	}}}
-	live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), LastDeployment{})
+	live, err := Observe(t.Context(), docker.Group(), enginetest.ThreeNodeCluster(t), LastDeployment{})
 	require.NoError(t, err)
-	problems := live.Problems(threeNodeCluster(t), Desired(threeNodeCluster(t), "", "0123"))
+	problems := live.Problems(enginetest.ThreeNodeCluster(t),
+		Desired(enginetest.ThreeNodeCluster(t), "", "0123"))
 	require.Len(t, problems, 1)
 	assert.Contains(t, problems[0], "network warren-test")
-	assert.Empty(t, live.Problems(threeNodeCluster(t), Desired(threeNodeCluster(t), "", "4567")))
-	assert.Empty(t, live.Problems(threeNodeCluster(t), Desired(threeNodeCluster(t), "", "")),
+	assert.Empty(t, live.Problems(enginetest.ThreeNodeCluster(t),
+		Desired(enginetest.ThreeNodeCluster(t), "", "4567")))
+	assert.Empty(t, live.Problems(enginetest.ThreeNodeCluster(t),
+		Desired(enginetest.ThreeNodeCluster(t), "", "")),
 		"the owner is not known yet")
 }
 
@@ -86,7 +90,7 @@ func TestParseLastDeployment(t *testing.T) {
 
 func TestAnEngineWithoutTheNetworkIsRefused(t *testing.T) {
 	const lostAdvice = "run `warren up --stack test --lost`"
-	cluster := threeNodeCluster(t)
+	cluster := enginetest.ThreeNodeCluster(t)
 	last := LastDeployment{Deployed: true}
 	// check runs CheckEngine with "id" as the ID that Pulumi's state has for the network. The fake engine has
 	// that network unless PulumiUsesOtherEngine is set.
@@ -109,7 +113,7 @@ func TestAnEngineWithoutTheNetworkIsRefused(t *testing.T) {
 // A first deployment may have been interrupted after it created the network, and someone may then have
 // removed the network.
 func TestALossAfterAnInterruptedFirstDeploymentCanBeConfirmed(t *testing.T) {
-	cluster := threeNodeCluster(t)
+	cluster := enginetest.ThreeNodeCluster(t)
 	docker := &enginetest.Fake{PulumiUsesOtherEngine: true}
 	observe := func() *LiveState {
 		live, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})

@@ -33,7 +33,7 @@ func (s *LiveState) CheckPlugins(
 	switch {
 	case err == nil:
 		return pluginsInUse(n, uses)
-	case s.node(n).Serves():
+	case s.Node(n).Serves():
 		return fmt.Errorf("%s was not restarted, because it may lose a plugin that is in use: %w. Try again. If "+
 			"that fails too, add the plugin to warren:plugins, or run `rabbitmq-plugins disable` on every node",
 			n.Name, err)
@@ -63,7 +63,7 @@ func (s *LiveState) usesOfLostPlugins(
 	ctx context.Context, docker engine.Group, oldEngine *engine.Client, cluster *topology.Cluster,
 	n topology.Node,
 ) ([]pluginUse, error) {
-	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ObserveTimeout)
 	defer cancel()
 	file, err := oldEngine.ReadFile(ctx, cluster.ContainerName(n), topology.EnabledPluginsPath)
 	if cerrdefs.IsNotFound(err) {
@@ -83,7 +83,7 @@ func (s *LiveState) usesOfLostPlugins(
 
 	serving := slices.DeleteFunc(slices.Clone(cluster.Nodes), func(other topology.Node) bool {
 		_, moves := s.MovesFrom(other)
-		return !s.node(other).Serves() || s.IsUnreachable(other.Host) || moves && other != n
+		return !s.Node(other).Serves() || s.IsUnreachable(other.Host) || moves && other != n
 	})
 	if len(serving) == 0 {
 		return nil, fmt.Errorf("no node is running that could tell what uses %s", names)
@@ -184,7 +184,7 @@ func (s *LiveState) CheckLocalMessages(cluster *topology.Cluster) error {
 				messages = append(messages, kind)
 			}
 		}
-		if len(plugins) == 0 || s.node(node).HasData.Is(false) {
+		if len(plugins) == 0 || s.Node(node).HasData.Is(false) {
 			continue
 		}
 		problems = append(problems, fmt.Sprintf("this deployment deletes the data of %s, including any %s, "+

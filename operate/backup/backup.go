@@ -1,3 +1,8 @@
+// Package backup saves a cluster and its messages in an archive.
+//
+// The files of a stopped node are a consistent copy of its replicas. [Save] therefore chooses the fewest
+// nodes that together have a replica of every queue, stops them one at a time, and copies their volumes. If
+// the cluster has lost its majority, [Survivors.Save] copies all nodes that are left.
 package backup
 
 import (
@@ -13,24 +18,24 @@ import (
 	"net"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/mount"
 	"golang.org/x/sync/errgroup"
 
 	"warren/internal/engine"
-	"warren/internal/english"
 	"warren/internal/observe"
 	"warren/internal/plan"
 	"warren/internal/progress"
 	"warren/internal/rabbitmq/erlang"
 	"warren/internal/release"
 	"warren/internal/tempnode"
-	"warren/internal/terminal"
 	"warren/internal/wait"
+	"warren/operate/backup/archive"
+	"warren/operate/backup/keys"
+	"warren/operate/backup/sandbox"
+	"warren/operate/backup/storage"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -38,7 +43,7 @@ import (
 // Options configures how an archive is written.
 type Options struct {
 	// Key selects the key to encrypt the archive to.
-	Key KeyOptions
+	Key keys.Options
 	// Partial allows a backup that is missing durable queues.
 	Partial bool
 	// AcceptLoss accepts that stopping a node discards messages; see observe.LossError.
@@ -54,12 +59,12 @@ type Options struct {
 
 // draft is an archive that is being written.
 type draft struct {
-	Manifest
+	archive.Manifest
 	// files contains the archive entries that precede the copies of the nodes' volumes, by name.
 	files map[string][]byte
 	// docker is a client for an engine that has the RabbitMQ image named in the manifest's header.
 	docker *engine.Client
-	*writer
+	*archive.Writer
 }
 
 // checkSeries returns an error if Warren cannot back up the RabbitMQ series that the cluster runs.
@@ -77,8 +82,9 @@ func checkSeries(c *cluster.Cluster) error {
 // gets the stack's files from o.Stack, and reads the other entries from the container of a node, which does
 // not have to be running.
 func newDraft(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, o Options) (*draft, error) {
-	d := &draft{Manifest: Manifest{Header: Header{
-		Format: formatVersion, ID: rand.Text(), Stack: c.Stack(), Began: time.Now().UTC(), Warren: release.Version,
+	d := &draft{Manifest: archive.Manifest{Header: archive.Header{
+		Format: archive.FormatVersion, ID: rand.Text(), Stack: c.Stack(), Began: time.Now().UTC(),
+		Warren: release.Version,
 	}}}
 	docker := c.DockerOn(node.Host)
 	d.docker = docker
@@ -101,14 +107,14 @@ func newDraft(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 		d.Memory = inspected.HostConfig.Memory
 		// Prefer a tag, then a digest, then the ID.
 		d.Image = cmp.Or(slices.Concat(image.RepoTags, image.RepoDigests, []string{inspected.Image})...)
-		d.files, err = bootFiles(ctx, docker, inspected)
+		d.files, err = sandbox.BootFiles(ctx, docker, inspected)
 		return err
 	})
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
 	for name, content := range stackFiles {
-		d.files[stackDir+name] = content
+		d.files[archive.StackDir+name] = content
 	}
 	return d, nil
 }
@@ -138,11 +144,11 @@ func (d *draft) testImage(ctx context.Context, c *cluster.Cluster, progress prog
 // addVolume adds the volume of a node on which RabbitMQ is stopped. It calls keepAlive whenever it has
 // copied some data.
 func (d *draft) addVolume(
-	ctx context.Context, volume *sandbox, progress progress.Func, keepAlive func(),
+	ctx context.Context, volume *sandbox.Sandbox, progress progress.Func, keepAlive func(),
 ) error {
 	counter := progress.CountBytes("Copying " + volume.Name)
-	return volume.read(ctx, func(h *tar.Header, content io.Reader) error {
-		return d.addToVolume(volume.Name, h, io.TeeReader(content, writerFunc(func(p []byte) (int, error) {
+	return volume.Read(ctx, func(h *tar.Header, content io.Reader) error {
+		return d.AddToVolume(volume.Name, h, io.TeeReader(content, storage.WriterFunc(func(p []byte) (int, error) {
 			keepAlive()
 			return counter.Write(p)
 		})))
@@ -153,19 +159,11 @@ func (d *draft) addVolume(
 // which is either in a volume or in a data directory. It does not boot RabbitMQ.
 func openVolume(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nodeContainer container.InspectResponse,
-) (*sandbox, error) {
-	data := dataMount(node.Container+topology.VolumeSuffix,
+) (*sandbox.Sandbox, error) {
+	data := sandbox.DataMount(node.Container+topology.VolumeSuffix,
 		nodeContainer.Config.Labels[topology.LabelDataDirectory])
 	data.ReadOnly = true
-	return newSandbox(ctx, c.DockerOn(node.Host), nodeContainer.Image, 0, node.Name, data)
-}
-
-// dataMount returns a bind mount of the data directory, or a mount of the volume if directory is empty.
-func dataMount(volume, directory string) mount.Mount {
-	if directory == "" {
-		return mount.Mount{Type: mount.TypeVolume, Source: volume}
-	}
-	return mount.Mount{Type: mount.TypeBind, Source: directory}
+	return sandbox.New(ctx, c.DockerOn(node.Host), nodeContainer.Image, 0, node.Name, data)
 }
 
 const (
@@ -183,16 +181,16 @@ const (
 // returns while the last node is still starting, and leaves the stack locked.
 func writeArchiveOf(
 	ctx context.Context, c *cluster.Cluster, to io.Writer, path string, o Options,
-) (Manifest, error) {
+) (archive.Manifest, error) {
 	if err := checkSeries(c); err != nil {
-		return Manifest{}, err
+		return archive.Manifest{}, err
 	}
 	if err := c.DisruptionLock().Acquire(ctx, lockActivity, o.Progress); err != nil {
-		return Manifest{}, fmt.Errorf("nothing was saved: %w", err)
+		return archive.Manifest{}, fmt.Errorf("nothing was saved: %w", err)
 	}
 	o.Confirm = c.DisruptionLock().Prompt(o.Confirm)
 
-	nodes := servingFirst(ctx, c)
+	nodes := cluster.ServingFirst(ctx, c)
 	var d *draft
 	var snap snapshot
 	var group errgroup.Group
@@ -209,71 +207,54 @@ func writeArchiveOf(
 		return err
 	})
 	if err := group.Wait(); err != nil {
-		return Manifest{}, fmt.Errorf("nothing was saved: %w", err)
+		return archive.Manifest{}, fmt.Errorf("nothing was saved: %w", err)
 	}
 	p, err := planBackup(ctx, c, snap.state, o)
 	if err != nil {
-		return Manifest{}, fmt.Errorf("nothing was saved: %w", err)
+		return archive.Manifest{}, fmt.Errorf("nothing was saved: %w", err)
 	}
 	if err := d.testImage(ctx, c, o.Progress); err != nil {
-		return Manifest{}, fmt.Errorf("nothing was saved: %w", err)
+		return archive.Manifest{}, fmt.Errorf("nothing was saved: %w", err)
 	}
 	if err := d.applyPlan(snap, p, o); err != nil {
-		return Manifest{}, err
+		return archive.Manifest{}, err
 	}
-	current, err := storedKey(snap.rawDefinitions)
+	current, err := keys.Stored(snap.rawDefinitions)
 	if err != nil {
-		return Manifest{}, err
+		return archive.Manifest{}, err
 	}
-	key, err := o.Key.backupKey(o.Progress, current, path)
+	key, err := o.Key.BackupKey(o.Progress, current, path)
 	if err != nil {
-		return Manifest{}, err
+		return archive.Manifest{}, err
 	}
-	d.files[definitionsFile] = snap.rawDefinitions
-	d.writer, err = newWriter(ctx, to, key, d.Header, d.files)
+	d.files[archive.DefinitionsFile] = snap.rawDefinitions
+	d.Writer, err = archive.NewWriter(ctx, to, key, d.Header, d.files)
 	if err != nil {
-		return Manifest{}, err
+		return archive.Manifest{}, err
 	}
 	// The key is recorded before a node is copied, so that a cluster restored from this archive has it too.
-	if err := c.RabbitMQ().SetBackupKey(ctx, snap.node, key.encode()); err != nil {
-		return Manifest{}, fmt.Errorf("recording the backup key in the cluster: %w", err)
+	if err := c.RabbitMQ().SetBackupKey(ctx, snap.node, key.Encode()); err != nil {
+		return archive.Manifest{}, fmt.Errorf("recording the backup key in the cluster: %w", err)
 	}
 
 	for _, name := range d.Nodes {
 		if err := d.saveNode(ctx, c, name, p, o); err != nil {
-			return Manifest{}, err
+			return archive.Manifest{}, err
 		}
 		if name == d.Base {
 			// The base node, whose metadata a restore keeps, is copied last. Save waits for its restart.
 			continue
 		}
 		if err := awaitNodeRestart(ctx, c, name); err != nil {
-			return Manifest{}, err
+			return archive.Manifest{}, err
 		}
 	}
 
-	slices.SortFunc(d.Queues, func(a, b Queue) int { return compareIDs(a.QueueID, b.QueueID) })
-	if err := d.finish(&d.Manifest); err != nil {
-		return Manifest{}, err
+	slices.SortFunc(d.Queues, func(a, b archive.Queue) int { return archive.CompareIDs(a.QueueID, b.QueueID) })
+	if err := d.Finish(&d.Manifest); err != nil {
+		return archive.Manifest{}, err
 	}
 	return d.Manifest, nil
-}
-
-func compareIDs(a, b plan.QueueID) int {
-	return cmp.Or(cmp.Compare(a.VHost, b.VHost), cmp.Compare(a.Name, b.Name))
-}
-
-// maxListedQueues is the number of queues that an error or other text for the operator lists by name. Any
-// others are only counted.
-const maxListedQueues = 20
-
-// formatQueues lists at most limit queues by name, followed by the number of remaining queues.
-func formatQueues(ids []plan.QueueID, limit int) string {
-	var names []string
-	for _, id := range ids {
-		names = append(names, fmt.Sprintf("%q in %s", id.Name, terminal.Escape(id.VHost)))
-	}
-	return strings.Join(english.Truncate(names, limit), ", ")
 }
 
 // saveNode waits until a node can safely be stopped, stops RabbitMQ on it, and copies its volume. To stop
@@ -300,7 +281,7 @@ func (d *draft) saveNode(
 
 	// Flushing detects a full disk or a closed pipe before the node is stopped. It can block, so it must not
 	// come between the node's turn and its stop.
-	if err := d.flush(); err != nil {
+	if err := d.Flush(); err != nil {
 		return err
 	}
 
@@ -319,7 +300,7 @@ func (d *draft) saveNode(
 	// A drain stops the node's quorum replicas before its classic queues, so a message that a classic queue
 	// dead-letters in between would be missing from the copy. The Erlang function keep_replicating, which is
 	// called below, prevents that.
-	isLocalClassic := func(q Queue) bool { return q.Type == plan.Classic && q.Node == node.NodeName }
+	isLocalClassic := func(q archive.Queue) bool { return q.Type == plan.Classic && q.Node == node.NodeName }
 	if slices.ContainsFunc(d.Queues, isLocalClassic) {
 		if err := c.Call(ctx, node, erlang.Replicas("keep_replicating", nil), nil); err != nil {
 			return fmt.Errorf("%s was not stopped: %w", name, err)
@@ -396,13 +377,13 @@ func (d *draft) awaitTurn(
 		// An agent may be rebuilding the missing replicas, so it is worth waiting for them.
 		if shrunk := p.NewlyInterrupted(state, self); len(shrunk) > 0 {
 			return state, wait.AtStage(len(shrunk), fmt.Errorf("stopping it would interrupt %s, because a replica "+
-				"has been removed since the backup began", formatQueues(shrunk, maxListedQueues)))
+				"has been removed since the backup began", archive.FormatQueues(shrunk, archive.MaxListedQueues)))
 		}
 		return state, nil
 	}
-	var queues []Queue
+	var queues []archive.Queue
 	checkHasMessages := func(ctx context.Context, state plan.State) error {
-		var nodeSurvey survey
+		var nodeSurvey sandbox.Survey
 		if err := c.Call(ctx, node, erlang.Replicas("survey", nil), &nodeSurvey); err != nil {
 			return err
 		}
@@ -425,7 +406,7 @@ func (d *draft) awaitTurn(
 		}
 		if len(behind) > 0 {
 			return wait.AtStage(len(behind),
-				fmt.Errorf("the node is missing messages of %s", formatQueues(behind, maxListedQueues)))
+				fmt.Errorf("the node is missing messages of %s", archive.FormatQueues(behind, archive.MaxListedQueues)))
 		}
 		return nil
 	}
@@ -455,8 +436,3 @@ func awaitNodeRestart(ctx context.Context, c *cluster.Cluster, name string) erro
 	}
 	return nil
 }
-
-// writerFunc adapts a function to io.Writer.
-type writerFunc func([]byte) (int, error)
-
-func (f writerFunc) Write(p []byte) (int, error) { return f(p) }

@@ -12,17 +12,10 @@ import (
 	"warren/internal/observe"
 	"warren/internal/parallel"
 	"warren/internal/plan"
+	"warren/operate/backup/archive"
 	"warren/operate/cluster"
 	"warren/topology"
 )
-
-// servingFirst returns the stack's nodes, starting with one that accepts clients. A request to the Docker
-// engine of a host that is powered off can take half a minute to fail.
-func servingFirst(ctx context.Context, c *cluster.Cluster) []topology.NodeOutput {
-	nodes := c.Nodes()
-	i := max(0, slices.IndexFunc(nodes, func(node topology.NodeOutput) bool { return c.Serves(ctx, node) }))
-	return slices.Concat(nodes[i:], nodes[:i])
-}
 
 // snapshot is the state of the cluster before a backup stops any node.
 type snapshot struct {
@@ -102,7 +95,7 @@ func (d *draft) applyPlan(s snapshot, p plan.BackupPlan, o Options) error {
 	if len(p.Down) > 0 && !o.Partial {
 		return fmt.Errorf("these durable queues are not running, so their messages cannot be saved: %s. No node "+
 			"was restarted. `warren doctor` shows what is wrong. To save the other queues, add --partial",
-			formatQueues(p.Down, maxListedQueues))
+			archive.FormatQueues(p.Down, archive.MaxListedQueues))
 	}
 	for _, name := range p.Nodes {
 		node, _ := s.state.Node(name)
@@ -113,7 +106,7 @@ func (d *draft) applyPlan(s snapshot, p plan.BackupPlan, o Options) error {
 	}
 	d.ClusterID = s.state.ClusterID
 	d.Missing = p.Down
-	enabledPlugins := d.files[strings.TrimSuffix(rabbitmqDir, "/")+topology.EnabledPluginsPath]
+	enabledPlugins := d.files[strings.TrimSuffix(archive.RabbitMQDir, "/")+topology.EnabledPluginsPath]
 	d.Omissions = append(d.Omissions, s.omissions(p, mqttPlugin.Match(enabledPlugins))...)
 	if o.AcceptLoss {
 		d.Omissions = append(d.Omissions, "Any transient messages in classic queues, whose loss was accepted.")
@@ -136,7 +129,7 @@ func (s snapshot) omissions(p plan.BackupPlan, hasMQTT bool) []string {
 	var omissions []string
 	if len(p.Down) > 0 {
 		omissions = append(omissions,
-			"The messages of queues that were not running: "+formatQueues(p.Down, maxListedQueues)+".")
+			"The messages of queues that were not running: "+archive.FormatQueues(p.Down, archive.MaxListedQueues)+".")
 	}
 	var transient []plan.QueueID
 	for _, q := range s.state.Queues {
@@ -145,7 +138,8 @@ func (s snapshot) omissions(p plan.BackupPlan, hasMQTT bool) []string {
 		}
 	}
 	if len(transient) > 0 {
-		omissions = append(omissions, "Queues that are not durable: "+formatQueues(transient, maxListedQueues)+".")
+		omissions = append(omissions, "Queues that are not durable: "+
+			archive.FormatQueues(transient, archive.MaxListedQueues)+".")
 	}
 
 	// Some plugins keep messages outside of queues, on the node that received them.
@@ -165,14 +159,14 @@ func (s snapshot) omissions(p plan.BackupPlan, hasMQTT bool) []string {
 	var delayed []plan.QueueID
 	for _, exchange := range s.definitions.Exchanges {
 		if exchange.Type == "x-delayed-message" {
-			// QueueID holds the name of an exchange here, so that formatQueues can list it.
+			// QueueID holds the name of an exchange here, so that archive.FormatQueues can list it.
 			delayed = append(delayed, plan.QueueID{VHost: exchange.VHost, Name: exchange.Name})
 		}
 	}
 	if len(delayed) > 0 {
 		omissions = append(omissions,
-			"The messages waiting in delayed-message exchanges "+location+": "+formatQueues(delayed,
-				maxListedQueues)+".")
+			"The messages waiting in delayed-message exchanges "+location+": "+archive.FormatQueues(delayed,
+				archive.MaxListedQueues)+".")
 	}
 	return omissions
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/plan"
+	"warren/operate/backup/archive"
 )
 
 func queueID(name string) plan.QueueID { return plan.QueueID{VHost: "/", Name: name} }
@@ -27,8 +28,8 @@ func TestPartialBackupMustBeRequested(t *testing.T) {
 	var d draft
 	assert.ErrorContains(t, d.applyPlan(s, p, Options{}), `cannot be saved: "orders" in /`)
 	require.NoError(t, d.applyPlan(s, p, Options{Partial: true}))
-	assert.ErrorContains(t, d.checkComplete(), `"orders" in /`)
-	assert.NoError(t, Manifest{}.checkComplete())
+	assert.ErrorContains(t, d.CheckComplete(), `"orders" in /`)
+	assert.NoError(t, archive.Manifest{}.CheckComplete())
 }
 
 func TestOmissionsListMessagesStoredOnlyOnOtherNodes(t *testing.T) {
@@ -43,12 +44,4 @@ func TestOmissionsListMessagesStoredOnlyOnOtherNodes(t *testing.T) {
 	// Once both nodes are copied, nothing is omitted.
 	p.Nodes = append(p.Nodes, "rabbit@b")
 	assert.Empty(t, s.omissions(p, true))
-}
-
-func TestARecoveryRecordsTheQueuesThatItCannotSave(t *testing.T) {
-	saved := Queue{QueueID: queueID("saved")}
-	lost := Queue{QueueID: queueID("lost")}
-	// The metadata of the recovered node lists both queues, but only one of them was saved.
-	known := survey{Queues: []replica{{Queue: saved}, {Queue: lost}}}
-	assert.Equal(t, []plan.QueueID{lost.QueueID}, missingQueues(known, []Queue{saved}))
 }

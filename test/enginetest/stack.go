@@ -2,12 +2,14 @@ package enginetest
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"testing"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/plan"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -60,4 +62,48 @@ func Hosts(engine string) []topology.Host {
 		{Name: "h2", Zone: "b", Engine: "unix:///nosuch2", Address: "192.0.2.2"},
 		{Name: "h3", Zone: "c", Engine: "unix:///nosuch3", Address: "192.0.2.3"},
 	}
+}
+
+// AgentView returns an agent's report, as JSON, of a three-node cluster in which the given nodes are down.
+func AgentView(t *testing.T, down ...plan.NodeName) string {
+	t.Helper()
+	states := map[plan.NodeName]plan.NodeState{}
+	for _, name := range down {
+		states[name] = plan.Down
+	}
+	return AgentViewWithStates(t, states)
+}
+
+// HealthyNodes returns the containers of three healthy nodes.
+func HealthyNodes() []container.Summary { return Nodes("healthy", "healthy", "healthy") }
+
+// AgentViewWithStates returns an agent's report of a three-node cluster. Nodes that are not in states are
+// serving.
+func AgentViewWithStates(t *testing.T, states map[plan.NodeName]plan.NodeState) string {
+	t.Helper()
+	view := plan.State{ClusterID: "id", QueuesKnown: true, LostReplicasKnown: true}
+	view.Metadata.Store = plan.Khepri
+	for _, name := range []plan.NodeName{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"} {
+		n := plan.Node{Name: name, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("id"),
+			HasData: plan.Known(true), Version: plan.Known("4.3.6")}
+		if state, differs := states[name]; differs {
+			n.State = state
+		}
+		view.Nodes = append(view.Nodes, n)
+		up := plan.Known(n.Running())
+		view.Metadata.Group.Replicas = append(view.Metadata.Group.Replicas,
+			plan.Replica{Node: name, Online: up, Voter: plan.Known(true), CaughtUp: up})
+	}
+	view.Metadata.Group.Leader = "rabbit@rabbit1"
+	text, err := json.Marshal(view)
+	require.NoError(t, err)
+	return string(text)
+}
+
+// ThreeNodeCluster returns the stack with its default settings.
+func ThreeNodeCluster(t *testing.T) *topology.Cluster {
+	t.Helper()
+	cluster, err := stackconfig.New(Stack, topology.Config{})
+	require.NoError(t, err)
+	return cluster
 }

@@ -13,22 +13,23 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/wait"
+	"warren/test/usertest"
 )
 
 // checkDelayedJobs schedules jobs in the same way as Symfony Messenger and Laravel. Before each publish,
 // these frameworks declare an expiring delay queue without specifying its type. If the stack created it as
 // a quorum queue, the queue would expire while it still contained jobs.
-func (u *user) checkDelayedJobs() {
+func checkDelayedJobs(u *usertest.User) {
 	const jobs = 60
-	connection, err := amqp.Dial(strings.TrimSpace(u.run("warren", "output", "amqpUrl")))
-	require.NoError(u.t, err)
+	connection, err := amqp.Dial(strings.TrimSpace(u.Run("warren", "output", "amqpUrl")))
+	require.NoError(u.T, err)
 	defer connection.Close()
 	channel, err := connection.Channel()
-	require.NoError(u.t, err)
-	require.NoError(u.t, channel.Confirm(false))
+	require.NoError(u.T, err)
+	require.NoError(u.T, channel.Confirm(false))
 	declare := func(name string, arguments amqp.Table) amqp.Queue {
 		queue, err := channel.QueueDeclare(name, true, false, false, false, arguments)
-		require.NoError(u.t, err)
+		require.NoError(u.T, err)
 		return queue
 	}
 	// Each job waits for 3 s. The queue expires 13 s after its last use, and publishing takes 30 s. A queue
@@ -44,11 +45,11 @@ func (u *user) checkDelayedJobs() {
 		declare("delay", delay)
 		confirm, err := channel.PublishWithDeferredConfirm("", "delay", false, false,
 			amqp.Publishing{DeliveryMode: amqp.Persistent})
-		require.NoError(u.t, err)
-		require.True(u.t, confirm.Wait())
+		require.NoError(u.T, err)
+		require.True(u.T, confirm.Wait())
 		<-pace.C
 	}
-	require.NoError(u.t, wait.Within(u.t.Context(), time.Minute, 200*time.Millisecond, "the delayed jobs",
+	require.NoError(u.T, wait.Within(u.T.Context(), time.Minute, 200*time.Millisecond, "the delayed jobs",
 		func(context.Context) error {
 			if arrived := declare("jobs", nil).Messages; arrived != jobs {
 				return fmt.Errorf("%d of %d have arrived", arrived, jobs)
@@ -61,14 +62,14 @@ func (u *user) checkDelayedJobs() {
 	delay["x-queue-type"] = "quorum"
 	delay["x-expires"] = 600_000
 	declare("unsafe", delay)
-	diagnosis, _ := u.try("warren", "doctor") // The exit status depends on other findings.
-	assert.Contains(u.t, diagnosis,
+	diagnosis, _ := u.Try("warren", "doctor") // The exit status depends on other findings.
+	assert.Contains(u.T, diagnosis,
 		"unsafe: is a quorum queue that can expire while it contains delayed messages")
 	// Without --yes, a backup must refuse to run while a delay queue may dead-letter messages to a classic
 	// queue.
-	u.mustFail(`such as retries that become due: "jobs" in /.`, "warren", "backup", "asked.warren")
+	u.MustFail(`such as retries that become due: "jobs" in /.`, "warren", "backup", "asked.warren")
 	for _, queue := range []string{"unsafe", "delay", "jobs"} {
 		_, err := channel.QueueDelete(queue, false, false, false)
-		require.NoError(u.t, err)
+		require.NoError(u.T, err)
 	}
 }

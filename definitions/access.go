@@ -26,6 +26,20 @@ type AccessRecord struct {
 	// ExtraUsers lists the users that were declared from files that the stack does not list. They have not
 	// left the stack's files, so only pruning removes them.
 	ExtraUsers []string `json:"extraUsers,omitempty"`
+	// ExtraItems is like ExtraUsers, for all other kinds of definitions.
+	ExtraItems []ID `json:"extraItems,omitempty"`
+}
+
+// Extra returns the set of definitions that were declared from files that the stack does not list.
+func (r AccessRecord) Extra() map[ID]bool {
+	extra := map[ID]bool{}
+	for _, name := range r.ExtraUsers {
+		extra[ID{Kind: User, Name: name}] = true
+	}
+	for _, id := range r.ExtraItems {
+		extra[id] = true
+	}
+	return extra
 }
 
 // Connections selects the connections of a user to a virtual host or, if VHost is empty, to all of them.
@@ -68,8 +82,8 @@ type AccessChange struct {
 	// Generated returns the password that the stack has generated for a user so far. It is nil if that is
 	// unknown.
 	Generated func(user string) string
-	// IsExtra reports whether a user comes from a file that the stack does not list.
-	IsExtra func(user Item) bool
+	// IsExtra reports whether a definition comes from a file that the stack does not list.
+	IsExtra func(Item) bool
 	// Key keeps those who can read the record from guessing passwords.
 	Key string
 	// Stack is the name of the stack, for messages.
@@ -82,6 +96,7 @@ func (r AccessRecord) After(change AccessChange) (AccessRecord, error) {
 	next := AccessRecord{
 		Users: map[string]passwordHistory{}, Settings: map[string]passwordHistory{},
 		Disconnect: slices.Clone(r.Disconnect), ExtraUsers: slices.Clone(r.ExtraUsers),
+		ExtraItems: r.extraItemsAfter(change),
 	}
 	maps.Copy(next.Users, r.Users)
 	maps.Copy(next.Settings, r.Settings)
@@ -108,6 +123,30 @@ func (r AccessRecord) After(change AccessChange) (AccessRecord, error) {
 		}
 	}
 	return next, errors.Join(refusals...)
+}
+
+// extraItemsAfter returns the value of ExtraItems after a change. A definition that has been declared from
+// the stack's files does not become extra when another file repeats it.
+func (r AccessRecord) extraItemsAfter(change AccessChange) (ids []ID) {
+	wasExtra := r.Extra()
+	for _, item := range change.Desired.Items {
+		_, isOwned := change.Owned[item.ID]
+		if item.Kind != User && change.IsExtra(item) && (wasExtra[item.ID] || !isOwned) {
+			ids = append(ids, item.ID)
+		}
+	}
+	// Only a run that declares extra definitions forgets those that have been removed. Otherwise the deployment
+	// after a removal would have to change the record.
+	declaresExtra := len(ids) > 0
+	for _, id := range r.ExtraItems {
+		_, isDesired := change.Desired.Find(id)
+		_, isOwned := change.Owned[id]
+		if !isDesired && (isOwned || !declaresExtra) {
+			ids = append(ids, id)
+		}
+	}
+	slices.SortFunc(ids, compareIDs)
+	return ids
 }
 
 // isGone reports whether a definition is neither desired nor in the cluster after the change.

@@ -57,8 +57,10 @@ The command only takes access away, and makes no other change, if it would remov
 set a length limit that drops messages, or break a dead-letter or alternate route that works. Only
 --accept-loss overrides that.
 
-With --json, the output is a list of the differences, which is empty if --check finds none. Items from
-a FILE that is not in warren:application count as having left the stack's files afterwards.`,
+Items from a FILE that is not in warren:application do not count as drift afterwards. However, --prune
+removes them unless you pass that file again, and the stack's own users lose permissions that only it has.
+
+With --json, the output is a list of the differences, which is empty if --check finds none.`,
 		Example: `  # Apply the stack's definitions files
   warren declare
 
@@ -121,6 +123,8 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 				return change.Verb == definitions.Remove
 			})
 		}
+		access, _ := state.PlanAccess(desired, plan, applyOptions) // Check reports the error.
+		plan.Changes = slices.DeleteFunc(plan.Changes, access.IsExtra)
 		driftErr := o.reportDrift(cmd.OutOrStdout(), plan, state.Overrides(desired))
 		if err := state.Check(cmd.Context(), desired, plan, applyOptions); err != nil {
 			return fmt.Errorf("the cluster differs from the definitions files, which cannot be applied:\n%w", err)

@@ -20,6 +20,9 @@ type AccessPlan struct {
 	// Adopted lists the users and permissions that already match the files, but are not yet recorded as coming
 	// from them.
 	Adopted []definitions.ID
+	// extra contains the definitions that were declared from files that the stack does not list, and that the
+	// run leaves alone. They have not left the stack's files, so they are not reported as such.
+	extra map[definitions.ID]bool
 	// Record is the cluster's record after the changes, with the connections to close. IsRecorded is true if
 	// the cluster already has that record.
 	Record     definitions.AccessRecord
@@ -41,14 +44,17 @@ func (s *State) PlanAccess(
 	}
 
 	stackFiles := absolutePaths(StackFiles(outputs))
+	isExtraFile := func(file string) bool {
+		return !options.WholeStack && file != "" && !slices.Contains(stackFiles, absolutePath(file))
+	}
 	change := definitions.AccessChange{
 		Desired: desired, Actual: s.Actual, Owned: s.Owned, Passwords: options.Passwords,
 		Changes:  append(plan.WithVerb(definitions.Create, definitions.Update), access.Revocations...),
 		Settings: options.PasswordSettings, Generated: options.GeneratedPassword,
 		Key: outputs.Owner, Stack: outputs.QualifiedStack(),
-		IsExtra: func(user definitions.Item) bool {
-			file := user.Position.File
-			return !options.WholeStack && file != "" && !slices.Contains(stackFiles, absolutePath(file))
+		IsExtra: func(item definitions.Item) bool {
+			// The users of a restore or a migration are marked too, because a deployment would remove them.
+			return isExtraFile(item.Position.File) && (len(options.Files) > 0 || item.Kind == definitions.User)
 		},
 	}
 	if !options.RestoreUsers {
@@ -59,6 +65,14 @@ func (s *State) PlanAccess(
 	var err error
 	access.Record, err = s.access.After(change)
 	access.restrictions = s.restrictionsIn(plan, options.RestoreUsers)
+
+	// A run that has such a file can tell which items have left it.
+	if !options.Prune && !slices.ContainsFunc(options.Files, isExtraFile) {
+		access.extra = s.access.Extra()
+		for _, revocation := range access.Revocations {
+			delete(access.extra, revocation.ID)
+		}
+	}
 
 	access.IsRecorded = s.hasAccessRecord(access.Record)
 	for _, id := range plan.Present {
@@ -100,6 +114,12 @@ func (a AccessPlan) OtherChanges(plan definitions.Plan) definitions.Plan {
 	plan.Changes = slices.DeleteFunc(slices.Clone(plan.Changes),
 		func(c definitions.Change) bool { return isAccess[key{c.ID, c.Verb}] })
 	return plan
+}
+
+// IsExtra reports whether a change only stands for a definition that was declared from a file that the stack
+// does not list.
+func (a AccessPlan) IsExtra(change definitions.Change) bool {
+	return change.Verb == definitions.Remove && a.extra[change.ID]
 }
 
 // takeAccessAway applies the restrictions and the revocations, and closes the connections that they affect.

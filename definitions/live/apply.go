@@ -213,7 +213,8 @@ func (r *applier) apply(
 	if !r.options.Prune {
 		isWholeStack := r.options.IsWholeStack(r.state.Outputs())
 		for _, change := range r.access.OtherChanges(plan).WithVerb(definitions.Remove) {
-			if isWholeStack { // Otherwise the item may well be in another of the stack's files.
+			// Without the whole stack, the item may well be in another of the stack's files.
+			if isWholeStack && !r.access.IsExtra(change) {
 				r.skip(change)
 			}
 			skipped = append(skipped, change)

@@ -39,3 +39,22 @@ func TestReportListsEveryQueueThatWasNotRestoredInFull(t *testing.T) {
 	assert.Contains(t, out.String(), "not listed: 10 queues")
 	assert.Contains(t, out.String(), `Problem with "retry" in /: 1 is missing.`)
 }
+
+// A busy queue can have another length in the archive than it had when the manifest was written.
+func TestTheTotalOfAReportMatchesItsTable(t *testing.T) {
+	queue := func(name string, messages int) backup.Queue {
+		return backup.Queue{QueueID: plan.QueueID{VHost: "/", Name: name}, Type: plan.Quorum, Messages: messages}
+	}
+	report := backup.Report{
+		Manifest: backup.Manifest{Queues: []backup.Queue{queue("busy", 1000), queue("idle", 335)}},
+		Counts: []backup.Count{
+			{Queue: queue("busy", 1000), Saved: 1048, Restored: 1048},
+			{Queue: queue("idle", 335), Saved: 335, Restored: 335},
+		},
+	}
+	var out strings.Builder
+	require.NoError(t, (&options{}).printReport(&out, report))
+	assert.Regexp(t, `busy +quorum +1048 `, out.String())
+	assert.Contains(t, out.String(), "The archive contains 1383 messages in 2 queues")
+	assert.Equal(t, 1335, report.Manifest.Messages(), "the manifest itself stays as it was written")
+}

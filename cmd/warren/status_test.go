@@ -8,6 +8,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/plan"
+	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/topology"
 )
@@ -46,4 +48,27 @@ func TestACheckThatCouldNotBeMadeDoesNotAccuseTheCluster(t *testing.T) {
 	assert.NoError(t, healthError(nil))
 	assert.ErrorIs(t, healthError([]doctor.Kind{doctor.NotChecked}), errNotChecked)
 	assert.ErrorIs(t, healthError([]doctor.Kind{doctor.NotChecked, doctor.RaftSystemStopped}), errUnhealthy)
+}
+
+func TestStatusShowsTheRatesAsTextAndAsJSON(t *testing.T) {
+	rates := []cluster.QueueRates{
+		{QueueID: plan.QueueID{VHost: "/", Name: "slow"}, Published: 50, Delivered: 4.5},
+		{QueueID: plan.QueueID{VHost: "/", Name: "draining"}, Delivered: 20},
+	}
+	var out bytes.Buffer
+	require.NoError(t, statusFormat{allQueues: true, rates: rates}.print(&out, doctor.Status{}, firingAlerts{}))
+	assert.Regexp(t, `QUEUE +PUBLISHED/S +DELIVERED/S +GROWTH/S\n.*slow.* 50.0 +4.5 +\+45.5\n`+
+		`.*draining.* 0.0 +20.0 +-20.0\n`, out.String())
+
+	out.Reset()
+	require.NoError(t, statusFormat{json: true, rates: rates}.print(&out, doctor.Status{}, firingAlerts{}))
+	var status struct{ Rates []map[string]any }
+	require.NoError(t, json.Unmarshal(out.Bytes(), &status))
+	require.Len(t, status.Rates, 2)
+	assert.Equal(t, map[string]any{"vhost": "/", "name": "slow", "published": 50.0, "delivered": 4.5},
+		status.Rates[0])
+
+	out.Reset()
+	require.NoError(t, statusFormat{allQueues: true}.print(&out, doctor.Status{}, firingAlerts{}))
+	assert.NotContains(t, out.String(), "PUBLISHED/S", "an idle cluster has no table of rates")
 }

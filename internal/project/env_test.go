@@ -138,3 +138,19 @@ func TestTheHomeDirectoryIsFoundWithoutHOME(t *testing.T) {
 	t.Setenv("HOME", "")
 	assert.Equal(t, filepath.Join(account.HomeDir, ".warren"), project.Home())
 }
+
+func TestAPassphraseErrorSaysWhereToGetThePassphrase(t *testing.T) {
+	err := project.PassphraseError("prod", "error: getting stack configuration: incorrect passphrase")
+	require.ErrorIs(t, err, project.ErrPassphrase)
+	for _, advice := range []string{
+		"whoever deployed the stack", "~/.warren/passphrase", ".git/warren/passphrase",
+		"set PULUMI_CONFIG_PASSPHRASE_FILE or PULUMI_CONFIG_PASSPHRASE",
+	} {
+		assert.ErrorContains(t, err, advice)
+	}
+
+	err = project.PassphraseError("prod", "error: passphrase must be set with PULUMI_CONFIG_PASSPHRASE")
+	assert.ErrorContains(t, err, `stack "prod" needs a passphrase: set PULUMI_CONFIG_PASSPHRASE_FILE`)
+	assert.NotErrorIs(t, err, project.ErrPassphrase, "a restore must not conclude that the passphrase is lost")
+	assert.NoError(t, project.PassphraseError("prod", "error: no stack named 'prod' found"))
+}

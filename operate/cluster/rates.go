@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"net/http"
 	"slices"
 	"time"
@@ -26,13 +27,9 @@ const ratesTimeout = time.Minute
 
 // QueueRates returns the rates of the queues that have traffic, starting with the queue that grows fastest.
 func (c *Cluster) QueueRates(ctx context.Context) ([]QueueRates, error) {
-	type details struct{ Rate float64 }
 	type listedQueue struct {
 		plan.QueueID
-		Stats struct {
-			Published details `json:"publish_details"`
-			Delivered details `json:"deliver_get_details"`
-		} `json:"message_stats"`
+		Stats json.RawMessage `json:"message_stats"`
 	}
 	const path = "queues?columns=vhost,name,message_stats.publish_details.rate," +
 		"message_stats.deliver_get_details.rate"
@@ -42,7 +39,12 @@ func (c *Cluster) QueueRates(ctx context.Context) ([]QueueRates, error) {
 	})
 	var rates []QueueRates
 	for _, q := range queues {
-		r := QueueRates{q.QueueID, q.Stats.Published.Rate, q.Stats.Delivered.Rate}
+		var stats struct {
+			Published struct{ Rate float64 } `json:"publish_details"`
+			Delivered struct{ Rate float64 } `json:"deliver_get_details"`
+		}
+		_ = json.Unmarshal(q.Stats, &stats) // Without these rates, the statistics are missing or an empty list.
+		r := QueueRates{q.QueueID, stats.Published.Rate, stats.Delivered.Rate}
 		if r.Published+r.Delivered > 0 {
 			rates = append(rates, r)
 		}

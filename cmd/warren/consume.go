@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,9 +12,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/clients"
+	"warren/internal/rabbitmq"
 	"warren/internal/terminal"
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/operate/messages"
 )
 
 // consumeFlags contains the flags of `warren consume`, and implements the command.
@@ -30,13 +33,15 @@ type consumeFlags struct {
 	// processingTime is how long the handler sleeps for each message, to simulate work.
 	processingTime time.Duration
 	printBodies    bool
+	// peek prints messages instead of consuming them.
+	peek bool
 }
 
 func newConsume(opts *options) *cobra.Command {
 	c := &consumeFlags{options: opts}
 	cmd := &cobra.Command{
 		Use:   "consume",
-		Short: "Consume messages from a queue",
+		Short: "Consume messages from a queue, or look at them",
 		Long: `Consume and acknowledge messages from a queue, until you interrupt the command or it has handled
 --count messages. The consumer reconnects automatically if its connection is lost.
 
@@ -44,10 +49,18 @@ Without --queue, the command consumes the messages of "warren produce" from the 
 "` + testQueue + `", which it declares if necessary. With --queue, it takes the messages away from
 that queue's own consumers.
 
+With --peek, the command prints the properties, headers and bodies of the first --count waiting messages,
+ten by default, and leaves them in the queue. That uses up none of their deliveries, but RabbitMQ marks them
+as redelivered, and consumers can receive later messages first. A message that is on its last delivery is
+replaced with a copy at the end of the queue. Before RabbitMQ 4.3, a queue with a delivery limit is refused.
+
 Press Ctrl-C once to stop receiving and finish the messages in progress. Press it again to exit
 immediately.`,
 		Example: `  # Consume test messages until interrupted
   warren consume
+
+  # Look at the first three messages of the queue "orders", and leave them there
+  warren consume --queue orders --peek --count 3
 
   # Print the bodies of ten messages from the queue "orders", which removes them from the queue
   warren consume --queue orders --count 10 --print
@@ -56,6 +69,9 @@ immediately.`,
   warren consume --concurrency 4 --dedup 100000`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if c.peek {
+				return c.runPeek(cmd)
+			}
 			return c.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
@@ -70,7 +86,35 @@ immediately.`,
 	flags.DurationVar(&c.processingTime, "processing-time", 0, "simulated processing time for each message")
 	flags.BoolVar(&c.printBodies, "print", false,
 		"print the body of each message on its own line, with control characters escaped on a terminal")
+	flags.BoolVar(&c.peek, "peek", false, "print messages, and leave them in the queue")
+	for _, flag := range []string{"url", "direct", "prefetch", "concurrency", "dedup", "processing-time", "print"} {
+		cmd.MarkFlagsMutuallyExclusive("peek", flag)
+	}
 	return cmd
+}
+
+// runPeek prints the messages at the head of the queue.
+func (c *consumeFlags) runPeek(cmd *cobra.Command) error {
+	if c.count < 0 || c.count > messages.MaxPeeked {
+		return usageErrorf("--count %d: must be between 1 and %d with --peek", c.count, messages.MaxPeeked)
+	}
+	target, err := c.open(cmd.Context())
+	if err != nil {
+		return err
+	}
+	defer target.Close()
+	broker := messages.OnCluster(target)
+	defer broker.Close()
+
+	queue := rabbitmq.QueueName{VHost: c.endpoints.virtualHost(), Name: c.queue}
+	peeked, err := messages.Peek(cmd.Context(), broker, queue, cmp.Or(c.count, defaultShownMessages))
+	if errors.Is(err, messages.ErrNoQueue) {
+		return fmt.Errorf("%w. %s", err, c.endpoints.vhostHint("queue"))
+	}
+	if err != nil {
+		return err
+	}
+	return c.printMessages(cmd.OutOrStdout(), peeked, "No messages are waiting in the queue.")
 }
 
 func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
@@ -92,7 +136,7 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 		fmt.Fprintf(errOut, "Consuming test messages from %s. To use another queue, add --queue.\n", testQueue)
 		err = declareTestQueue(ctx, urls, connection...)
 	} else {
-		err = checkQueueExists(ctx, urls, c.queue, connection...)
+		err = c.checkQueueExists(ctx, urls, connection...)
 	}
 	if err != nil {
 		return err
@@ -130,18 +174,18 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 
 // checkQueueExists fails if the queue is missing, because a consumer would wait for it to be declared. The
 // consumer reports any other problem itself, and waits until it is over.
-func checkQueueExists(ctx context.Context, urls []string, queue string, options ...clients.Option) error {
+func (c *consumeFlags) checkQueueExists(ctx context.Context, urls []string, options ...clients.Option) error {
 	client, err := clients.NewClient(urls, options...)
 	if err != nil {
 		return err
 	}
 	defer client.Close(context.WithoutCancel(ctx))
 	err = wait.WithTimeout(ctx, cluster.RequestTimeout, func(ctx context.Context) error {
-		_, err := client.InspectQueue(ctx, queue)
+		_, err := client.InspectQueue(ctx, c.queue)
 		return err
 	})
 	if errors.Is(err, clients.ErrQueueNotFound) {
-		return fmt.Errorf("%w. If the queue is in another virtual host, add --vhost", err)
+		return fmt.Errorf("%w. %s", err, c.endpoints.vhostHint("queue"))
 	}
 	return nil
 }

@@ -24,6 +24,12 @@ import (
 	"warren/topology"
 )
 
+const (
+	// defaultShownMessages is the number of messages that are printed unless the user passes --count.
+	defaultShownMessages = 10
+	noMatches            = "No matching messages were found."
+)
+
 // deadLetterFlags select the messages that a dead-letters subcommand works on.
 type deadLetterFlags struct {
 	// queue is the dead-letter queue. Its name is empty if the queue is to be detected automatically.
@@ -86,7 +92,7 @@ instead. --count then defaults to 10.`,
 				return opts.listDeadLetters(cmd, queues, selection)
 			}
 			if !cmd.Flags().Changed("count") {
-				selection.Count = 10
+				selection.Count = defaultShownMessages
 			}
 			return opts.showDeadLetters(cmd, queues, selection)
 		})
@@ -243,7 +249,7 @@ func (f deadLetterFlags) buildSelection() (deadletters.Selection, error) {
 
 func printDeadLetterGroups(out io.Writer, groups []deadletters.Group) error {
 	if len(groups) == 0 {
-		_, err := fmt.Fprintln(out, "No matching messages were found.")
+		_, err := fmt.Fprintln(out, noMatches)
 		return err
 	}
 	table := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
@@ -294,20 +300,24 @@ func (o *options) showDeadLetters(
 	if err != nil {
 		return err
 	}
-	out := cmd.OutOrStdout()
-	return o.print(out, matches, func() error {
-		if len(matches) == 0 {
-			// This prints that no messages were found.
-			return printDeadLetterGroups(out, nil)
+	return o.printMessages(cmd.OutOrStdout(), matches, noMatches)
+}
+
+// printMessages prints the properties, headers and bodies of messages, or the line ifNone.
+func (o *options) printMessages(out io.Writer, all []messages.Message, ifNone string) error {
+	return o.print(out, all, func() error {
+		if len(all) == 0 {
+			_, err := fmt.Fprintln(out, ifNone)
+			return err
 		}
-		for _, m := range matches {
-			printDeadLetter(out, m)
+		for _, m := range all {
+			printMessage(out, m)
 		}
 		return nil
 	})
 }
 
-func printDeadLetter(out io.Writer, m messages.Message) {
+func printMessage(out io.Writer, m messages.Message) {
 	printLine := func(format string,
 		args ...any) {
 		fmt.Fprintln(out, terminal.Escape(fmt.Sprintf(format, args...)))

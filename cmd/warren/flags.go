@@ -84,6 +84,14 @@ func (f *endpointFlags) register(flags *pflag.FlagSet) {
 
 func (f *endpointFlags) virtualHost() string { return cmp.Or(f.vhost, topology.DefaultVirtualHost) }
 
+// vhostHint returns the advice for a queue or an exchange that was not found.
+func (f *endpointFlags) vhostHint(kind string) string {
+	if len(f.urls) > 0 {
+		return "If the " + kind + " is in another virtual host, put that into the URL"
+	}
+	return "If the " + kind + " is in another virtual host than " + f.virtualHost() + ", name it with --vhost"
+}
+
 // resolve returns the AMQP URLs to connect to. They contain passwords, so never print them.
 //
 // Without --url, the URLs come from the stack and log in as the administrator, who can access every queue.

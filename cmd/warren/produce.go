@@ -186,9 +186,21 @@ func (p *produceFlags) run(cmd *cobra.Command) error {
 		return closeErr
 	}
 	if err := summary.Err(); err != nil {
-		return err
+		return p.withVHostHint(err, summary)
 	}
 	return printErr
+}
+
+// withVHostHint adds advice to the error of a run in which no message has found its exchange or queue.
+func (p *produceFlags) withVHostHint(err error, summary *traffic.Summary) error {
+	if summary.Confirmed > 0 || summary.Returned+summary.ChannelExceptions == 0 {
+		return err
+	}
+	destination := "exchange"
+	if p.exchange == "" {
+		destination = "queue"
+	}
+	return fmt.Errorf("%w. %s", err, p.endpoints.vhostHint(destination))
 }
 
 // serveInBackground serves HTTP on address until stop is called. It does nothing if address is empty.

@@ -103,3 +103,18 @@ func TestSummaryIsShownAsASum(t *testing.T) {
 	require.NoError(t, printProducerSummary(&out, &summary))
 	require.Contains(t, out.String(), "= confirmed  100")
 }
+
+func TestProduceSuggestsAnotherVHostOnlyIfNoMessageFoundItsWay(t *testing.T) {
+	failure := errors.New("not confirmed")
+	advise := func(p produceFlags, stats clients.ProducerStats) string {
+		return p.withVHostHint(failure, &traffic.Summary{ProducerStats: stats}).Error()
+	}
+	require.Equal(t, "not confirmed. If the queue is in another virtual host than /, name it with --vhost",
+		advise(produceFlags{}, clients.ProducerStats{Returned: 3}))
+	require.Contains(t, advise(produceFlags{exchange: "events", endpoints: endpointFlags{vhost: "shop"}},
+		clients.ProducerStats{ChannelExceptions: 3}), "the exchange is in another virtual host than shop")
+	require.Contains(t, advise(produceFlags{endpoints: endpointFlags{urls: []string{"amqp://a"}}},
+		clients.ProducerStats{Returned: 3}), "put that into the URL")
+	require.Equal(t, "not confirmed", advise(produceFlags{}, clients.ProducerStats{Confirmed: 1, Returned: 2}))
+	require.Equal(t, "not confirmed", advise(produceFlags{}, clients.ProducerStats{Nacked: 3}))
+}

@@ -125,6 +125,11 @@ type transferRun struct {
 	// total is the number of messages in the current pass, and readCount is the number that have been read so
 	// far.
 	total, readCount int
+	// maxRead limits total, unless it is 0.
+	maxRead int
+	// acceptsLowLimit lets the transfer proceed if the source's delivery limit cannot be raised. A message that
+	// has reached the limit is then replaced with a copy instead of being requeued.
+	acceptsLowLimit bool
 	// batchSize is the size of the next batch.
 	batchSize int
 	// pending contains the messages that have been read but not yet processed.
@@ -151,7 +156,7 @@ func (r *transferRun) execute(ctx context.Context, retry bool) error {
 	// the queue from dropping messages. A transfer that drains the queue does not intend to requeue any, so it
 	// may proceed even if the limit cannot be raised.
 	restoreLimit, err := r.From.raiseDeliveryLimit(ctx, r.source)
-	if err != nil && (!r.Drains || !errors.Is(err, errDeliveryLimit)) {
+	if err != nil && (!r.Drains && !r.acceptsLowLimit || !errors.Is(err, errDeliveryLimit)) {
 		return err
 	}
 
@@ -262,6 +267,9 @@ func (r *transferRun) beginPass(ctx context.Context) error {
 
 	r.session = r.From.session
 	r.total = current.Ready
+	if r.maxRead > 0 {
+		r.total = min(r.total, r.maxRead)
+	}
 	r.readCount = 0
 	r.batchSize = 1
 	clear(r.result.Kept)

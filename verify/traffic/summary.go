@@ -2,6 +2,7 @@ package traffic
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -9,6 +10,7 @@ import (
 
 	"warren/clients"
 	"warren/verify/checker"
+	"warren/verify/history"
 )
 
 // maxLatencies limits the memory use of a long run. With more messages than this, the percentiles are
@@ -21,7 +23,8 @@ const maxLatencies = 1 << 20
 type Summary struct {
 	Requested int64 `json:"requested"`
 	clients.ProducerStats
-	// NotPublished is the number of messages that were never attempted because the run was interrupted.
+	// NotPublished is the number of messages that were never sent, because the run was interrupted or because
+	// no broker accepted a connection in time. They count neither as accepted nor as unconfirmed.
 	NotPublished int64 `json:"notPublished"`
 	// Seconds is how long the run took.
 	Seconds float64 `json:"durationSeconds"`
@@ -31,7 +34,9 @@ type Summary struct {
 	// latencies contains at most maxLatencies samples.
 	latencies []time.Duration
 	// slowest is the longest latency of all messages, including those that are not sampled.
-	slowest  time.Duration
+	slowest time.Duration
+	// unsent is the number of messages that the producer counts as unconfirmed, but has never sent.
+	unsent   int64
 	firstErr error // the error from the first message that failed
 }
 
@@ -68,6 +73,9 @@ func (s *Summary) add(err error, latency time.Duration) {
 		if s.firstErr == nil {
 			s.firstErr = err
 		}
+		if errors.Is(err, clients.ErrUnconfirmed) && classifyOutcome(err) == history.Unsent {
+			s.unsent++
+		}
 		return
 	}
 	s.Confirmed++
@@ -88,7 +96,9 @@ func (s *Summary) finalize(requested int, stats clients.ProducerStats) {
 	if requested == 0 {
 		s.Requested = stats.Accepted
 	}
-	s.NotPublished = s.Requested - stats.Accepted
+	s.Accepted -= s.unsent
+	s.Unconfirmed -= s.unsent
+	s.NotPublished = s.Requested - s.Accepted
 	s.Latency = checker.Percentiles(s.latencies)
 	s.Latency.Max = s.slowest
 }

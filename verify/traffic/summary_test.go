@@ -34,3 +34,16 @@ func TestProducerSummaryAddsUp(t *testing.T) {
 	s.finalize(0, clients.ProducerStats{Accepted: 5, Confirmed: 5})
 	require.NoError(t, s.Err(), "an interrupt is the normal end of an unlimited run")
 }
+
+// The producer counts a message as unconfirmed even if it never had a connection to send it on.
+func TestAMessageThatWasNeverSentIsNotUnconfirmed(t *testing.T) {
+	s := &Summary{}
+	s.add(&clients.PublishError{Err: clients.ErrUnconfirmed, Attempts: 1, Unknown: true}, 0)
+	s.add(&clients.PublishError{Err: clients.ErrUnconfirmed}, 0)
+	s.add(&clients.PublishError{Err: clients.ErrUnconfirmed}, 0)
+	s.finalize(3, clients.ProducerStats{Accepted: 3, Unconfirmed: 3})
+	require.EqualValues(t, 1, s.Accepted)
+	require.EqualValues(t, 1, s.Unconfirmed)
+	require.EqualValues(t, 2, s.NotPublished)
+	require.ErrorContains(t, s.Err(), "3 of 3 messages were not confirmed")
+}

@@ -87,7 +87,8 @@ immediately.`,
 	flags.BoolVar(&c.printBodies, "print", false,
 		"print the body of each message on its own line, with control characters escaped on a terminal")
 	flags.BoolVar(&c.peek, "peek", false, "print messages, and leave them in the queue")
-	for _, flag := range []string{"url", "direct", "prefetch", "concurrency", "dedup", "processing-time", "print"} {
+	consumerFlags := []string{"url", "direct", "prefetch", "concurrency", "dedup", "processing-time", "print"}
+	for _, flag := range consumerFlags {
 		cmd.MarkFlagsMutuallyExclusive("peek", flag)
 	}
 	return cmd

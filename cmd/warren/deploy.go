@@ -28,6 +28,9 @@ func newUp(opts *options) *cobra.Command {
 definitions files. The command fetches the images, cleans up after any deployment that was killed,
 repairs a state that has lost track of the cluster, and runs "pulumi up". It is safe to run again at any time.
 
+The output starts with the changed settings and definitions, and announces each restart of a node or a load
+balancer before it begins. To see all restarts in advance, run "warren preview".
+
 For a protected stack, the command shows the changes and asks for confirmation first. Without a
 terminal, a deployment that restarts or removes a node or a load balancer of a protected stack
 requires --yes.
@@ -36,7 +39,7 @@ A deployment that would discard messages waits for their consumers, or is refuse
 --accept-loss. With --prune, you accept that messages are lost if clients still publish to a removed
 queue.
 
-Arguments after "--" are passed to Pulumi.`,
+Arguments after "--" are passed to Pulumi, whose own output then replaces Warren's.`,
 		Example: `  # Deploy the project's only stack
   warren up
 
@@ -44,7 +47,10 @@ Arguments after "--" are passed to Pulumi.`,
   warren up --stack prod --yes
 
   # Upgrade to the images that the stack's tags currently point to
-  warren up --stack prod --upgrade`,
+  warren up --stack prod --upgrade
+
+  # Show every step that Pulumi takes
+  warren up -- --diff`,
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
 		if err := s.Up(cmd.Context()); err != nil {
 			return err
@@ -66,6 +72,9 @@ Arguments after "--" are passed to Pulumi.`,
 	addDeploymentFlags(cmd, &flags)
 	cmd.Flags().BoolVarP(&flags.Yes, "yes", "y", false, "deploy a protected stack without asking")
 	cmd.PreRun = func(cmd *cobra.Command, _ []string) {
+		if terminal.Is(cmd.InOrStdin()) && terminal.Is(cmd.OutOrStdout()) {
+			flags.Confirm = func(text string) error { return confirm(cmd, false, text) }
+		}
 		flags.MessagesAtRisk = func() bool {
 			c, err := opts.open(cmd.Context())
 			if err != nil {
@@ -168,6 +177,7 @@ func (o *options) stackCommand(
 			return err
 		}
 		flags.PulumiFlags = args
+		flags.IsFallback = o.isFallbackStack
 		flags.Stdout = cmd.OutOrStdout()
 		flags.Stderr = cmd.ErrOrStderr()
 		deploy.StartLogins(cmd.Context(), ".", o.stack)

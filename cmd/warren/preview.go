@@ -1,15 +1,9 @@
 package main
 
 import (
-	"fmt"
-	"io"
-	"strings"
-
 	"github.com/spf13/cobra"
 
-	"warren/definitions"
 	"warren/infra/deploy"
-	"warren/internal/terminal"
 )
 
 func newPreview(opts *options) *cobra.Command {
@@ -20,6 +14,9 @@ func newPreview(opts *options) *cobra.Command {
 		Long: `Show the changes that "warren up" would make to the cluster, or the reason why it would refuse to
 make them. The command fetches the stack's images, but does not change the cluster. With --upgrade,
 --prune, --lost or --accept-loss, it only shows what "warren up" would do with the same flag.
+
+The summary names the settings that differ from the last successful deployment, except for a secret that
+has only changed its value.
 
 The exit status is 0 whether or not there are changes, and 1 for a refusal. With --json, the keys
 "hasChanges" and "disconnectsClients" sum up the changes, and every change is listed.
@@ -42,41 +39,8 @@ Arguments after "--" are passed to Pulumi, whose own output then replaces the su
 			return err
 		}
 		out := cmd.OutOrStdout()
-		return opts.print(out, summary, func() error { return printSummary(out, summary) })
+		return opts.print(out, summary, func() error { return summary.Print(out) })
 	})
 	addDeploymentFlags(cmd, &flags)
 	return cmd
-}
-
-// printSummary prints what a deployment would change, starting with what clients would notice.
-func printSummary(out io.Writer, summary deploy.Summary) error {
-	var text strings.Builder
-	section := func(title string, lines []string) {
-		if len(lines) > 0 {
-			fmt.Fprintf(&text, "%s\n  %s\n\n", title, strings.ReplaceAll(strings.Join(lines, "\n"), "\n", "\n  "))
-		}
-	}
-	var disruptive, others []string
-	for _, change := range summary.Resources {
-		if change.DisconnectsClients {
-			disruptive = append(disruptive, change.String())
-		} else {
-			others = append(others, change.String())
-		}
-	}
-	section("The clients of these containers will have to reconnect:", disruptive)
-	section("Definitions:", definitions.Abridge(summary.Definitions))
-	section("Containers, volumes and networks:", others)
-	section("Warnings:", summary.Warnings)
-	switch {
-	case !summary.HasChanges:
-		text.WriteString("Nothing would change.\n")
-	case !summary.DisconnectsClients:
-		text.WriteString("No running node or load balancer would restart.\n")
-	}
-	if summary.HasChanges {
-		text.WriteString("To see every step that Pulumi would take, add `-- --diff`.\n")
-	}
-	_, err := io.WriteString(out, terminal.EscapeLines(text.String()))
-	return err
 }

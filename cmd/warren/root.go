@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,6 +22,8 @@ import (
 type options struct {
 	// stack is the name of the Pulumi stack. It may be qualified, as in "acme/warren/dev".
 	stack string
+	// isFallbackStack is true if nothing has determined the stack, which is then [project.FallbackStack].
+	isFallbackStack bool
 	// cluster selects a cluster by name, if a custom Pulumi program deploys several in one stack.
 	cluster string
 	// outputsFile is a file from which to read the stack outputs instead of from Pulumi. "-" means standard
@@ -76,7 +79,8 @@ and select a stack with --stack if the project has several.`,
 		}
 		cmd.SetContext(context.WithValue(cmd.Context(), startedKey{}, true))
 		if !cmd.Flags().Changed("stack") {
-			opts.stack = defaultStack()
+			chosen := chosenStack()
+			opts.stack, opts.isFallbackStack = cmp.Or(chosen, project.FallbackStack), chosen == ""
 		}
 		return nil
 	}
@@ -125,12 +129,15 @@ func addSubcommands(parent *cobra.Command, subcommands ...*cobra.Command) {
 }
 
 // defaultStack returns the stack that a command without --stack acts on.
-func defaultStack() string {
+func defaultStack() string { return cmp.Or(chosenStack(), project.FallbackStack) }
+
+// chosenStack returns the [project.ChosenStack] of the project in the working directory.
+func chosenStack() string {
 	root, err := project.Find(".")
 	if err != nil {
-		return project.FallbackStack
+		return ""
 	}
-	return project.DefaultStack(context.Background(), root)
+	return project.ChosenStack(context.Background(), root)
 }
 
 // readOutputs returns the outputs of the selected stack, from Pulumi or from the --outputs file.

@@ -215,9 +215,10 @@ func (d *deployment) planApplication(ctx *pulumi.Context, state *live.State, rea
 	}
 	d.changes = append(d.changes, describeAccess(access)...)
 	if len(d.changes) == 0 && !access.IsRecorded {
-		d.changes = []string{"~ the cluster's record of passwords"}
+		d.changes = []string{"~ the cluster's record of passwords and files"}
 	}
-	removals := describeChanges(access.OtherChanges(diff).WithVerb(definitions.Remove))
+	removals := describeChanges(
+		slices.DeleteFunc(access.OtherChanges(diff).WithVerb(definitions.Remove), access.IsExtra))
 	if d.prune || len(removals) == 0 {
 		d.changes = append(d.changes, removals...)
 		return nil
@@ -289,9 +290,6 @@ func (d *deployment) declareApplication(
 	ctx *pulumi.Context, predecessor pulumi.Resource,
 ) (*pulumi.Stash, error) {
 	name := d.name(topology.ApplicationResource)
-	if err := writeForWarren(topology.ChangesVariable, d.changes); err != nil {
-		return nil, err
-	}
 	changeCount := english.Plural(len(d.changes), "change")
 	apply, err := ctx.RegisterResourceHook("declare-"+name, func(*pulumi.ResourceHookArgs) error {
 		if err := d.applyApplication(d.waitCtx, showProgress(ctx)); err != nil {

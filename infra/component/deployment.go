@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
@@ -99,6 +100,9 @@ type deployment struct {
 	prune bool
 	// reconciled resolves when the cluster has exactly the desired nodes and is serving clients.
 	reconciled pulumi.IDOutput
+
+	// readyNodes counts the nodes that the deployment has finished with.
+	readyNodes atomic.Int32
 
 	// waitCtx is the context of all waits for containers. cancelWaits cancels it when the deployment fails.
 	waitCtx     context.Context
@@ -378,7 +382,10 @@ func (d *deployment) check(ctx *pulumi.Context) error {
 	if err := d.Live.Last.CheckAccess(d.Topology, d.outputs); err != nil {
 		return err
 	}
-	return d.planApplication(ctx, actual, readErr)
+	if err := d.planApplication(ctx, actual, readErr); err != nil {
+		return err
+	}
+	return writeForWarren(topology.ChangesVariable, d.changes)
 }
 
 // prepare generates the files for the containers, and kills the reconcile job of an interrupted deployment.

@@ -13,6 +13,7 @@ import (
 
 	"warren/agent/node"
 	"warren/infra/preflight"
+	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/topology"
 	"warren/topology/render"
@@ -110,6 +111,14 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 		failure: args.node.Name + " did not become a running member of the cluster.",
 		// Rerun the job for a replaced node, as `pulumi up --target` may not replace the job.
 		needsRerun: replaced.Load,
+	})
+	n.ready.ApplyT(func([]pulumi.Resource) bool {
+		count := args.readyNodes.Add(1)
+		if replaced.Load() && !ctx.DryRun() {
+			showProgress(ctx).Printf("%s is ready (%d of %s).", args.node.Name, count,
+				english.Plural(len(args.Topology.Nodes), "node"))
+		}
+		return true
 	})
 	return n, ctx.RegisterResourceOutputs(n, pulumi.Map{
 		"nodeName":  pulumi.String(args.node.NodeName()),

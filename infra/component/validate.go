@@ -87,7 +87,7 @@ func (a nodeArgs) validateSettings(ctx context.Context, pulumiCtx *pulumi.Contex
 	if a.Live.SettingsHaveRun(a.Topology, a.host, template.ID) {
 		return nil
 	}
-	_ = pulumiCtx.Log.Info("testing the new settings on a temporary node before any node is changed",
+	_ = pulumiCtx.Log.Info("Testing the new settings on a temporary node before any node is changed.",
 		&pulumi.LogArgs{Resource: a.template, Ephemeral: true})
 	_, err = tempnode.Validate(ctx, a.engine, template.ID)
 	if settingsErr, ok := errors.AsType[*tempnode.SettingsError](err); ok {

@@ -28,10 +28,10 @@ import (
 	"warren/infra/pulumistate"
 	"warren/infra/scaffold"
 	"warren/infra/stackfile"
+	"warren/internal/english"
 	"warren/internal/progress"
 	"warren/internal/project"
 	"warren/internal/release"
-	"warren/internal/terminal"
 )
 
 // Options configures the operations on a stack. The zero value deploys the settings in the stack file, and
@@ -41,6 +41,12 @@ type Options struct {
 	Config []string
 	// Yes confirms the deployment of a protected stack, even if it restarts nodes or deletes their data.
 	Yes bool
+	// Confirm asks the operator whether to deploy a protected stack, and returns an error unless the operator
+	// agrees. It is nil if nobody can be asked.
+	Confirm func(text string) error
+	// IsFallback is true if the stack is [project.FallbackStack] only because the user has named and selected
+	// none. It is then not created beside other stacks.
+	IsFallback bool
 	// Lost confirms that all containers and volumes of the stack are lost. Up then creates a new cluster, and
 	// Down removes the stack from Pulumi.
 	Lost bool
@@ -58,7 +64,8 @@ type Options struct {
 	// deployment first, because only Pulumi knows which nodes it restarts, and a refusal must come before the
 	// first of them. It may be nil.
 	MessagesAtRisk func() bool
-	// PulumiFlags contains extra flags for `pulumi preview`, `up` or `destroy`.
+	// PulumiFlags contains extra flags for `pulumi preview`, `up` or `destroy`. With them, Up shows Pulumi's
+	// own output.
 	PulumiFlags []string
 	// Stdout and Stderr receive the output of Pulumi and of this package. They default to os.Stdout and
 	// os.Stderr. They are written concurrently.
@@ -82,6 +89,8 @@ type Stack struct {
 	usesFallback bool
 	// settings contains the stack's settings, with the overrides in opts.Config applied.
 	settings stackfile.Settings
+	// deployed contains the settings of the last successful deployment, once Up or Summarize has read them.
+	deployed deployedSettings
 	// progress prints to opts.Stderr.
 	progress progress.Func
 	// hasImages is true once EnsureImages has succeeded.
@@ -277,23 +286,19 @@ func (s *Stack) up(ctx context.Context) error {
 		}
 	}
 
-	switch {
-	case s.opts.Yes || !s.settings.Protected():
-		// No confirmation is needed.
-		if !created && !s.opts.AcceptLoss && s.opts.MessagesAtRisk != nil && s.opts.MessagesAtRisk() {
-			s.progress.Printf("Checking whether the deployment would discard messages.")
-			if _, err := s.previewSilently(ctx); err != nil {
-				return err
-			}
-		}
-	case terminal.Is(os.Stdin) && terminal.Is(s.opts.Stdout):
-		return s.runOperation(ctx, "up") // Pulumi shows a preview and asks for confirmation.
-	case len(st.OfType(pulumistate.ContainerType)) > 0 || st.LastDeployment().Deployed:
-		if err := s.refuseDisruptions(ctx); err != nil {
-			return err
-		}
+	hasCluster := len(st.OfType(pulumistate.ContainerType)) > 0 || st.LastDeployment().Deployed
+	if s.settings.Protected() && !s.opts.Yes && (hasCluster || s.opts.Confirm != nil) {
+		return s.deployProtected(ctx)
 	}
-	return s.runOperation(ctx, "up", noPromptFlags...)
+	if created || s.opts.AcceptLoss || s.opts.MessagesAtRisk == nil || !s.opts.MessagesAtRisk() {
+		return s.deploy(ctx, nil)
+	}
+	s.progress.Printf("Checking whether the deployment would discard messages.")
+	summary, err := s.showSummary(ctx)
+	if err != nil {
+		return err
+	}
+	return s.deploy(ctx, &summary)
 }
 
 // prepareStateAndImages provides the stack's images, finds or creates the stack, and exports its state. The
@@ -305,6 +310,7 @@ func (s *Stack) prepareStateAndImages(ctx context.Context) (st pulumistate.State
 	var steps sync.WaitGroup
 	steps.Go(func() { imagesErr = s.EnsureImages(ctx) })
 	steps.Go(func() { st, exportErr = s.ExportState(ctx) })
+	steps.Go(func() { s.deployed = s.readDeployedSettings(ctx) })
 	findErr := s.findStack(ctx)
 	steps.Wait()
 	switch {
@@ -436,10 +442,28 @@ func (s *Stack) findStack(ctx context.Context) error {
 
 // create creates the stack without resources. Like findStack, it selects the stack if it is the default.
 func (s *Stack) create(ctx context.Context) error {
+	if err := s.checkNotCreatedByAccident(ctx); err != nil {
+		return err
+	}
 	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.reference); err != nil {
 		return err
 	}
 	return s.findStack(ctx)
+}
+
+// checkNotCreatedByAccident returns an error if the user has not chosen this stack, and may well mean another
+// stack in the backend. It does not choose that stack, which may be in production.
+func (s *Stack) checkNotCreatedByAccident(ctx context.Context) error {
+	if !s.opts.IsFallback {
+		return nil
+	}
+	others, err := s.otherStacks(ctx)
+	if err != nil || len(others) == 0 {
+		return err
+	}
+	return fmt.Errorf("no stack is selected, and nothing was changed. The backend has %s, but no stack %s. Add "+
+		"`--stack %s`, or `--stack %[2]s` to create %[2]s. With make, write STACK=%[3]s. To select a stack for "+
+		"all commands, run `warren pulumi stack select %[3]s`", english.List(others), s.name, others[0])
 }
 
 // checkStackFileExists returns an error if the project has no file for the stack.

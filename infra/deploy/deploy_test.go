@@ -161,6 +161,28 @@ func TestInitDoesNotMistakeAFailureForAMissingStack(t *testing.T) {
 	assert.NotContains(t, p.Calls(), "stack init")
 }
 
+func TestTheFallbackStackIsNotCreatedBesideAnother(t *testing.T) {
+	up := func(stacks string, opts Options) (calls string, err error) {
+		p := newProject(t, emptyState)
+		require.NoError(t, os.Remove(p.File("backend/stacks/dev")))
+		p.FakePulumi(`[[ $* != "stack ls"* ]] || { echo '` + stacks + `'; exit; }`)
+		_, err = p.up(opts)
+		return p.Calls(), err
+	}
+	calls, err := up(`[{"name": "prod"}]`, Options{IsFallback: true})
+	require.ErrorContains(t, err, "Add `--stack prod`, or `--stack dev` to create dev")
+	assert.NotContains(t, calls, "stack init")
+
+	calls, err = up(`[{"name": "prod"}]`, Options{})
+	require.NoError(t, err)
+	assert.Contains(t, calls, "stack init dev")
+
+	calls, err = up(`[]`, Options{IsFallback: true})
+	require.NoError(t, err)
+	assert.Contains(t, calls, "stack init dev")
+	assert.NotContains(t, calls, "pulumi preview", "an unprotected stack is deployed without a preview")
+}
+
 func TestUpGivesPulumiACopyOfTheStacksFile(t *testing.T) {
 	p := newProject(t, emptyState)
 	p.FakePulumi(`[[ $* != "up "* ]] || { echo "in $PWD"; exit 3; }`)

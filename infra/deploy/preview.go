@@ -6,14 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
+	"sync"
 
 	"warren/infra/pulumistate"
-	"warren/topology"
+	"warren/internal/project"
 )
 
 // Preview shows Pulumi's account of what Up would change, or why it would be refused. Its only side effect is
@@ -36,77 +33,44 @@ func (s *Stack) preparePreview(ctx context.Context) error {
 	return err
 }
 
-// Summary is what a deployment would change for the cluster's users.
-type Summary struct {
-	Stack              string           `json:"stack"`
-	HasChanges         bool             `json:"hasChanges"`
-	DisconnectsClients bool             `json:"disconnectsClients"`
-	Resources          []ResourceChange `json:"resources"`
-	// Definitions contains changes such as "+ queue orders in vhost /".
-	Definitions []string `json:"definitions"`
-	Warnings    []string `json:"warnings"`
-}
-
-// ResourceChange is a change of a container, a volume or a network.
-type ResourceChange struct {
-	// Action is "create", "update", "replace" or "delete", and Type is "container", "volume" or "network".
-	Action string `json:"action"`
-	Type   string `json:"type"`
-	Name   string `json:"name"`
-	// Role is the value of the label [topology.LabelRole].
-	Role               string `json:"role,omitempty"`
-	DisconnectsClients bool   `json:"disconnectsClients"`
-}
-
-// String describes the change in an operator's terms.
-func (c ResourceChange) String() string {
-	switch {
-	case c.Type == "container" && c.Role == topology.RoleLoadBalancerConfig && c.Action == "replace":
-		return "reload the load balancer's configuration (" + c.Name + "), which closes no connection"
-	case c.Type == "container" && c.Action == "replace":
-		return "restart " + c.Name
-	default:
-		return fmt.Sprintf("%s the %s %s", c.Action, c.Type, c.Name)
-	}
-}
-
-// isDisruptive reports whether the change takes away a container or volume of a node or a load balancer.
-func (c ResourceChange) isDisruptive() bool {
-	return (c.Role == topology.RoleNode || c.Role == topology.RoleLoadBalancer) &&
-		(c.Action == "replace" || c.Action == "delete")
-}
-
-// isBookkeeping reports whether the change only concerns a container with which a deployment does its work.
-func (c ResourceChange) isBookkeeping() bool {
-	return c.Role == topology.RoleJoinJob || c.Role == topology.RoleReconcileJob ||
-		c.Role == topology.RoleTemplate
-}
-
-// changesFile returns the path of the file to which the Pulumi program writes the changes to the definitions.
-func (s *Stack) changesFile() string { return filepath.Join(s.workDir, "changes.json") }
-
 // Summarize is like [Stack.Preview], but returns the changes instead of showing Pulumi's output.
 func (s *Stack) Summarize(ctx context.Context) (Summary, error) {
-	if err := s.preparePreview(ctx); err != nil {
+	var reading sync.WaitGroup
+	reading.Go(func() { s.deployed = s.readDeployedSettings(ctx) })
+	err := s.preparePreview(ctx)
+	reading.Wait()
+	if err != nil {
 		return Summary{}, err
 	}
-	if err := os.Remove(s.changesFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	return s.summarize(ctx)
+}
+
+// summarize previews the deployment of a stack that exists.
+func (s *Stack) summarize(ctx context.Context) (Summary, error) {
+	if err := s.removeChangesFile(); err != nil {
 		return Summary{}, err
 	}
 	s.progress.Printf("Comparing stack %s with its files.", s.name)
 	p, err := s.previewSilently(ctx)
 	if err != nil {
+		fmt.Fprint(s.opts.Stderr, Summary{Warnings: p.messages("warning")}.sections())
 		return Summary{}, err
 	}
-	var definitions []string
-	text, err := os.ReadFile(s.changesFile())
-	if err == nil {
-		err = json.Unmarshal(text, &definitions)
-	}
+	definitions, err := s.readChangesFile()
 	if err != nil {
-		return Summary{}, fmt.Errorf("reading the changes to the definitions: %w", err)
+		return Summary{}, err
 	}
-	return p.summary(s.name, definitions), nil
+	return p.summary(s.name, s.deployed, definitions), nil
+}
+
+// showSummary previews the deployment, and prints the changes.
+func (s *Stack) showSummary(ctx context.Context) (Summary, error) {
+	summary, err := s.summarize(ctx)
+	if err != nil {
+		return summary, err
+	}
+	_, err = fmt.Fprint(s.opts.Stdout, summary.sections())
+	return summary, err
 }
 
 // previewResult is the output of `pulumi preview --json`.
@@ -118,72 +82,59 @@ func (s *Stack) previewSilently(ctx context.Context) (p previewResult, err error
 	args := append([]string{"preview", "--json", "--color", "never"}, s.operationFlags()...)
 	output, err := s.pulumi(ctx, s.root, nil, args...)
 	parseErr := json.Unmarshal(output, &p) // A failed preview also prints JSON, with the diagnostics.
-	if err != nil {
-		reason := cmp.Or(strings.TrimSpace(p.diagnostics()), err.Error())
-		return p, fmt.Errorf("stack %s cannot be deployed, and nothing was changed:\n%s", s.name, reason)
+	if err == nil {
+		return p, parseErr
 	}
-	return p, parseErr
+	if ctx.Err() != nil || errors.Is(err, project.ErrPassphrase) {
+		return p, err
+	}
+	// A program that does not compile, or that panics, only writes to its standard output and error.
+	reason := failureReason(p.messages("info", "info#err", "error"))
+	return p, s.refusal(cmp.Or(project.Redact(reason, s.backend), err.Error()))
 }
 
-// diagnostics returns the warnings and errors of the Pulumi program.
+// diagnostics returns the messages of the Pulumi program, including its list of changed definitions.
 func (p previewResult) diagnostics() (text string) {
-	for _, message := range p.messages("info", "info#err", "warning", "error") {
-		text += message + "\n"
+	for _, d := range pulumistate.Object(p).List("diagnostics") {
+		if message := diagnosticText(d.Text("message")); message != "" {
+			text += message + "\n"
+		}
 	}
 	return text
 }
 
-// messages returns the distinct diagnostics with the given severities. It omits Pulumi's remark on where it
-// has found a plugin.
+// messages returns the texts of the distinct diagnostics with the given severities.
 func (p previewResult) messages(severities ...string) (messages []string) {
 	for _, d := range pulumistate.Object(p).List("diagnostics") {
-		message := strings.TrimSpace(d.Text("message"))
-		isWanted := slices.Contains(severities, cmp.Or(d.Text("severity"), "info"))
-		if isWanted && !strings.Contains(message, " from $PATH at ") && !slices.Contains(messages, message) {
-			messages = append(messages, message)
+		text, severity := diagnosticText(d.Text("message")), cmp.Or(d.Text("severity"), "info")
+		if text == "" || !slices.Contains(severities, severity) || isListOfDefinitions(d) {
+			continue
+		}
+		if severity == "error" {
+			text = withResource(d, text)
+		}
+		if !slices.Contains(messages, text) {
+			messages = append(messages, text)
 		}
 	}
 	return messages
 }
 
-// resourceChanges returns the previewed changes of containers, volumes and networks.
-func (p previewResult) resourceChanges() (changes []ResourceChange) {
-	for _, step := range pulumistate.Object(p).List("steps") {
-		action, resource := step.Text("op"), step.Object("oldState")
-		if action == "create" {
-			resource = step.Object("newState")
-		}
-		inputs := resource.Object("inputs")
-		change := ResourceChange{Action: action, Type: pulumistate.DockerKinds[resource.Text("type")],
-			Name: inputs.Text("name")}
-		for _, label := range inputs.List("labels") {
-			if label.Text("label") == topology.LabelRole {
-				change.Role = label.Text("value")
-			}
-		}
-		change.DisconnectsClients = change.Type == "container" && change.isDisruptive()
-		if change.Type != "" && slices.Contains([]string{"create", "update", "replace", "delete"}, action) {
-			changes = append(changes, change)
-		}
-	}
-	return changes
-}
-
-func (p previewResult) summary(stack string, definitions []string) Summary {
+func (p previewResult) summary(stack string, deployed deployedSettings, definitions []string) Summary {
 	// The lists are not nil, so that they are encoded as [] if they are empty.
 	summary := Summary{
-		Stack: stack, Resources: []ResourceChange{}, Definitions: append([]string{}, definitions...),
-		Warnings: []string{},
+		Stack: stack, HasChanges: hasChanges(pulumistate.Object(p).Object("changeSummary")),
+		Settings:    append([]SettingChange{}, deployed.changesTo(pulumistate.Object(p).Object("config"))...),
+		Resources:   []ResourceChange{},
+		Definitions: append([]string{}, definitions...),
+		Warnings:    append([]string{}, p.messages("warning")...),
 	}
-	for operation := range pulumistate.Object(p).Object("changeSummary") {
-		summary.HasChanges = summary.HasChanges || operation != "same" && operation != "read"
-	}
-	for _, change := range slices.DeleteFunc(p.resourceChanges(), ResourceChange.isBookkeeping) {
-		summary.Resources = append(summary.Resources, change)
-		summary.DisconnectsClients = summary.DisconnectsClients || change.DisconnectsClients
-	}
-	for _, message := range p.messages("warning") {
-		summary.Warnings = append(summary.Warnings, strings.TrimPrefix(message, "warning: "))
+	for _, step := range pulumistate.Object(p).List("steps") {
+		change, isChange := resourceChangeOf(step.Text("op"), step.Object("oldState"), step.Object("newState"))
+		if isChange && !change.isBookkeeping() {
+			summary.Resources = append(summary.Resources, change)
+			summary.DisconnectsClients = summary.DisconnectsClients || change.DisconnectsClients
+		}
 	}
 	return summary
 }

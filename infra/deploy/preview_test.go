@@ -24,7 +24,7 @@ func TestASummarySaysWhoseClientsAreDisconnected(t *testing.T) {
 		require.NoError(t, json.Unmarshal(fmt.Appendf(nil, `{"steps": [%s], "changeSummary": {%s}, "diagnostics": [
 			{"severity": "warning", "message": "warning: using a plugin from $PATH at /x"},
 			{"severity": "warning", "message": "warning: no TLS"}]}`, strings.Join(steps, ","), changes), &p))
-		return p.summary("dev", nil)
+		return p.summary("dev", nil, nil)
 	}
 
 	restart := summarize(`"replace": 2`, step("create-replacement", "rabbit1", topology.RoleNode),

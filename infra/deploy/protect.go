@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"warren/infra/pulumistate"
 )
@@ -43,28 +42,29 @@ func (s *Stack) unprotect(ctx context.Context, st pulumistate.State) (pulumistat
 	return s.ExportState(ctx)
 }
 
-// disruptions describes the previewed steps that disconnect clients or delete a node's data.
-func (p previewResult) disruptions() (steps []string) {
-	for _, change := range p.resourceChanges() {
-		if change.isDisruptive() {
-			steps = append(steps, fmt.Sprintf("%s the %s %s", change.Action, change.Type, change.Name))
-		}
+// deployProtected shows what the deployment of a protected stack would change, and deploys it if the operator
+// agrees. If the operator cannot be asked, it refuses a deployment that would disrupt the stack.
+func (s *Stack) deployProtected(ctx context.Context) error {
+	if s.opts.Confirm != nil && len(s.opts.PulumiFlags) > 0 {
+		return s.runOperation(ctx, "up") // Pulumi shows its own preview, and asks for confirmation.
 	}
-	return steps
-}
-
-// refuseDisruptions returns an error if the deployment would disrupt the stack. It is used when the
-// operator cannot be asked for confirmation.
-func (s *Stack) refuseDisruptions(ctx context.Context) error {
-	p, err := s.previewSilently(ctx)
+	summary, err := s.showSummary(ctx)
 	if err != nil {
 		return err
 	}
-	steps := p.disruptions()
-	if len(steps) == 0 {
-		return nil
+	switch {
+	case s.opts.Confirm != nil && summary.HasChanges:
+		text := fmt.Sprintf("Stack %s is protected.", s.name)
+		if !summary.DisconnectsClients {
+			text += " No running node or load balancer will restart."
+		}
+		if err := s.opts.Confirm(text); err != nil {
+			return err
+		}
+	case slices.ContainsFunc(summary.Resources, ResourceChange.isDisruptive):
+		return fmt.Errorf("stack %s is protected (warren:protect), and this deployment would restart or remove a "+
+			"node or a load balancer. Nothing was changed. Run this in a terminal, or confirm with `warren up "+
+			"--stack %[1]s --yes`", s.reference)
 	}
-	return fmt.Errorf("stack %s is protected (warren:protect), and this deployment would\n  %s\n%sNothing was "+
-		"changed. Run this in a terminal, or confirm with `warren up --stack %[1]s --yes`", s.reference,
-		strings.Join(steps, "\n  "), p.diagnostics())
+	return s.deploy(ctx, &summary)
 }

@@ -1,6 +1,8 @@
 package deploy
 
 import (
+	"errors"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -52,19 +54,42 @@ func TestDisruptingAProtectedStackNeedsYesWithoutATerminal(t *testing.T) {
 		p := newProject(t, `{"deployment": {"resources": [{"type": "`+pulumistate.ContainerType+`"}]}}`)
 		p.Write("Pulumi.dev.yaml", "config: {}")
 		// The script answers `pulumi preview` with a single step, on a container named "c".
-		p.FakePulumi(`[[ $* != "preview "* ]] || { echo '{"steps": [{"op": "` + op + `", "oldState": {"type": "` +
-			pulumistate.ContainerType + `", "inputs": {"name": "c", "labels": [{"label": "warren.role", "value": "` + role +
-			`"}]}}}]}'; exit; }`)
+		p.FakePulumi(`[[ $* != "preview "* ]] || { echo [] >"$WARREN_CHANGES"
+	echo '{"steps": [{"op": "` + op + `", "oldState": {"type": "` +
+			pulumistate.ContainerType + `", "inputs": {"name": "c", "labels": [{"label": "warren.role", "value": "` +
+			role + `"}]}}}]}'; exit; }`)
 		output, _ = p.up(Options{Yes: yes})
 		return output, p.Calls()
 	}
 	for _, op := range []string{"replace", "delete"} {
 		output, calls := up(op, "node", false)
-		assert.Contains(t, output, op+" the container c\nNothing was changed.")
+		assert.Regexp(t, `(?s)will have to reconnect:\n  (restart|delete the container) c\n.*Nothing was changed`,
+			output)
 		assert.NotContains(t, calls, "pulumi up")
 	}
 	_, calls := up("replace", "node", true)
 	assert.Contains(t, calls, "pulumi up")
 	_, calls = up("replace", "join", false)
 	assert.Contains(t, calls, "pulumi up", "replacing a job does not affect clients")
+}
+
+func TestAProtectedStackShowsItsChangesBeforeItAsks(t *testing.T) {
+	for _, answer := range []error{nil, errors.New("declined")} {
+		p := newProject(t, emptyState)
+		p.Write("Pulumi.dev.yaml", "config: {}")
+		p.FakePulumi(`[[ $* != "preview "* ]] || { echo '["+ queue orders"]' >"$WARREN_CHANGES"
+	echo '{"changeSummary": {"update": 1}}'; exit; }`)
+		var output *outputBuffer
+		var s *Stack
+		asked := false
+		s, output = p.openWith("dev", Options{Confirm: func(string) error {
+			asked = true
+			assert.Contains(t, output.String(), "Definitions:\n  + queue orders\n")
+			return answer
+		}})
+		assert.ErrorIs(t, s.Up(t.Context()), answer)
+		assert.True(t, asked)
+		assert.Equal(t, answer == nil, strings.Contains(p.Calls(), "pulumi up"))
+		assert.Equal(t, 1, strings.Count(p.Calls(), "pulumi preview"))
+	}
 }

@@ -78,12 +78,19 @@ func (s *Stack) operationFlags() []string {
 
 // runOperation runs `pulumi preview`, `up` or `destroy`, and shows its output to the user.
 func (s *Stack) runOperation(ctx context.Context, verb string, flags ...string) error {
+	return s.runOperationTo(ctx, s.opts.Stdout, s.opts.Stderr, verb, flags...)
+}
+
+// runOperationTo is like runOperation, but writes Pulumi's output to out and errOut.
+func (s *Stack) runOperationTo(
+	ctx context.Context, out, errOut io.Writer, verb string, flags ...string,
+) error {
 	flags = append(slices.Clip(flags), "--suppress-outputs") // The outputs would fill the screen.
 	command := s.command(ctx, s.root, slices.Concat([]string{verb}, s.operationFlags(), flags))
 	var stderr strings.Builder
 	command.Stdin = os.Stdin
-	command.Stdout = s.opts.Stdout
-	redacted := &project.RedactingWriter{To: io.MultiWriter(s.opts.Stderr, &stderr), Backend: s.backend}
+	command.Stdout = out
+	redacted := &project.RedactingWriter{To: io.MultiWriter(errOut, &stderr), Backend: s.backend}
 	command.Stderr = redacted
 	err := runToCompletion(command)
 	_ = redacted.Flush() // There is nowhere to report that standard error cannot be written.

@@ -52,7 +52,7 @@ func (s *Stack) UpdateOutputs(ctx context.Context) error {
 		return outdatedOutputsError("the project's files do not match the cluster: `warren up` would\n  " +
 			list + "\n" + p.diagnostics())
 	}
-	return s.runOperation(ctx, "up", noPromptFlags...)
+	return s.deploy(ctx, nil)
 }
 
 func outdatedOutputsError(reason string) error {

@@ -26,13 +26,18 @@ func ShortName(stack string) string { return stack[strings.LastIndex(stack, "/")
 // DefaultStack returns the stack that a command acts on if none is named: the stack that is selected in
 // Pulumi, or else the project's only stack, or else [FallbackStack]. The name may be qualified.
 func DefaultStack(ctx context.Context, root string) string {
+	return cmp.Or(ChosenStack(ctx, root), FallbackStack)
+}
+
+// ChosenStack is like [DefaultStack], but returns "" instead of falling back.
+func ChosenStack(ctx context.Context, root string) string {
 	if selected := cmp.Or(os.Getenv(StackVariable), readSelection(ctx, root)); selected != "" {
 		return selected
 	}
 	if stacks := Stacks(root); len(stacks) == 1 {
 		return stacks[0]
 	}
-	return FallbackStack
+	return ""
 }
 
 // readSelection reads the selected stack from Pulumi's workspace file. Asking Pulumi would make every command

@@ -111,9 +111,8 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 		"private/"+nextImage)
 	u.setConfig("warren:image", registry.proxyAddress+"/private/"+nextImage)
 	u.logIn(registry)
-	// Answer "no" to the confirmation prompt. The error is ignored, because Pulumi's exit status then depends
-	// on its version.
-	output, _ = u.try("warren up", "no")
+	output, err := u.try("warren up", "no")
+	assert.Error(t, err)
 	beforePrompt, _, prompted := strings.Cut(output, confirmationPrompt)
 	assert.True(t, prompted, output)
 	assert.Contains(t, beforePrompt, "An upgrade can only be undone by restoring a backup")

@@ -133,14 +133,14 @@ func copyFile(t *testing.T, from, to string) {
 	require.NoError(t, os.WriteFile(to, content, 0o700))
 }
 
-// confirmationPrompt is the question that Pulumi asks before it deploys a protected stack.
-const confirmationPrompt = "Do you want to perform this update?"
+// confirmationPrompt is the question that Warren asks before it deploys a protected stack.
+const confirmationPrompt = "Continue? [y/N] "
 
 // escapeSequences matches terminal control sequences.
 var escapeSequences = regexp.MustCompile(`\x1b(\[[0-9;?]*[A-Za-z]|[78]|\][^\x1b]*\x1b\\)|\r`)
 
 // try runs a shell command in a terminal, and returns the terminal's output. It accepts the defaults at the
-// prompts of `warren init`, and replies to Pulumi's confirmation prompt with answer, which is "yes" or
+// prompts of `warren init`, and replies to a confirmation prompt of Warren or Pulumi with answer, which is "yes" or
 // "no".
 func (u *user) try(command, answer string) (string, error) {
 	u.t.Helper()
@@ -157,6 +157,7 @@ func (u *user) try(command, answer string) (string, error) {
 	require.NoError(u.t, err)
 	screen := &terminal{keyboard: keyboard, replies: []reply{
 		{"\x1b[6n", "\x1b[1;1R"}, // Reply to a query for the cursor position.
+		{confirmationPrompt, answer + "\r"},
 		// Press Enter at each prompt of `warren init`. The last reply is for Pulumi's confirmation menu.
 		{"for this machine: ", "\r"}, {"[y/N] ", "\r"}, {"[Y/n] ", "\r"},
 		{"Use arrows to move", answer + "\r"},

@@ -23,7 +23,7 @@ func newMakeProject(t *testing.T) *project {
 		p.copy(file)
 	}
 	p.write("Pulumi.dev.yaml", "config:\n  warren:image: warren/rabbitmq:4.3\n")
-	for _, name := range []string{"make", "find", "chown", "tee"} {
+	for _, name := range []string{"make", "find", "chown", "tee", "nice"} {
 		p.fakeProgram(name, `exec '`+needs.Program(t, name)+`' "$@"`)
 	}
 	for _, name := range []string{"go", "gofmt", "git", "docker"} {
@@ -48,7 +48,8 @@ func TestMakeTestNeedsOnlyWhatMakeUpNeeds(t *testing.T) {
 	p := newMakeProject(t)
 	output, err := p.run("make help up test")
 	require.NoError(t, err, output)
-	assert.Regexp(t, `(?s)go -C . test .*golangci-lint run .*cluster-tests ./test/journey`, p.calls())
+	assert.Regexp(t, `(?s)go -C . test .*golangci-lint run `, p.calls())
+	assert.Contains(t, p.calls(), "cluster-tests ./test/journey")
 	assert.Regexp(t, `(?s)journey: deploy.*Summary.*All tests have passed`, output)
 	assert.NotContains(t, output, "details")
 }
@@ -94,6 +95,22 @@ func TestAFailedUnitTestDoesNotHideTheJourney(t *testing.T) {
 	_, err := p.run("make test")
 	require.Error(t, err)
 	assert.Contains(t, p.calls(), "./test/journey")
+}
+
+func TestUnitTestsThatFailBesideTheJourneyAreRepeatedAlone(t *testing.T) {
+	p := newMakeProject(t)
+	p.fakeProgram("go", `[[ $* != *" test "* || -e failed ]] || { : >failed; exit 1; }`)
+	output, err := p.run("make test")
+	require.NoError(t, err, output)
+	assert.Regexp(t, `(?s)Summary.*FAILED +Unit tests .*passed +Unit tests again`, output)
+}
+
+func TestAFailedLinterFailsMakeTest(t *testing.T) {
+	p := newMakeProject(t)
+	p.write(".warren/tools/golangci-lint", "#!/bin/sh\necho a finding; exit 1\n")
+	output, err := p.run("make test")
+	require.Error(t, err)
+	assert.Regexp(t, `(?s)a finding.*FAILED +Linters`, output)
 }
 
 func TestAllMissingPrerequisitesAreReportedFirst(t *testing.T) {
@@ -167,7 +184,7 @@ func TestSudoMakeLeavesNoFilesOfRoot(t *testing.T) {
 	assert.Contains(t, output, "sudo has kept HOME")
 }
 
-func TestCIRunsBothTargetsAndStopsOnlyItsOwnEngine(t *testing.T) {
+func TestCIRunsEveryTargetAndStopsOnlyItsOwnEngine(t *testing.T) {
 	p := newProject(t)
 	p.copy(".ci/run")
 	p.write(".ci/install", "#!/bin/sh\n")
@@ -175,10 +192,10 @@ func TestCIRunsBothTargetsAndStopsOnlyItsOwnEngine(t *testing.T) {
 	p.fakeProgram("setsid", `exec "$@"`)
 	p.fakeProgram("dockerd", "trap 'rm running; exit' TERM; touch running; while sleep 0.1; do :; done")
 	p.fakeProgram("docker", "[ -e running ]")
-	p.fakeProgram("make", `[ "$1" != test ]`)
+	p.fakeProgram("make", `[ "$1" != test-strict ]`)
 	output, err := p.run(".ci/run")
 	require.Error(t, err, output)
-	assert.Contains(t, p.calls(), "make test\nmake test-integration\n")
+	assert.Contains(t, p.calls(), "make test-strict\nmake unit-race\nmake cluster-tests\n")
 	assert.NoFileExists(t, p.file("running"))
 
 	p.write("running", "")

@@ -16,16 +16,17 @@ jobs:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
       # images/build pulls the official images when a registry is reachable.
-      - run: make test
-  test-integration:
+      - run: sudo .ci/install test-strict
+      - run: sudo -H env "PATH=$PATH" make test-strict
+  cluster-tests:
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
-      - run: sudo .ci/install test-integration
+      - run: sudo .ci/install cluster-tests
       # The tests that simulate hosts need root, and a skipped test does not count as passed.
-      - run: sudo -H env "PATH=$PATH" make test-integration
+      - run: sudo -H env "PATH=$PATH" make cluster-tests
   race-and-macos:
     runs-on: ubuntu-latest
     timeout-minutes: 120

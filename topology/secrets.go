@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sync"
 )
 
 // Secrets contains a stack's secrets. The values are redacted when a Secrets is printed, logged or
@@ -72,16 +73,26 @@ const (
 	fingerprintRounds = 100_000
 )
 
+// fingerprints caches the results of CookieFingerprint, which is slow on purpose, and is needed for each
+// node.
+var fingerprints sync.Map
+
 // CookieFingerprint returns the value of [LabelCookie], which is used to detect a change of the Erlang
 // cookie. The cookie cannot be recovered from the fingerprint, and the fingerprints of different stacks do
 // not reveal whether they share a cookie.
 func (s Secrets) CookieFingerprint(stack string) string {
+	input := [2]string{s.ErlangCookie, stack}
+	if fingerprint, known := fingerprints.Load(input); known {
+		return fingerprint.(string)
+	}
 	salt := []byte("warren cookie fingerprint\x00" + stack)
 	key, err := pbkdf2.Key(sha256.New, s.ErlangCookie, salt, fingerprintRounds, fingerprintBytes)
 	if err != nil {
 		panic("topology: " + err.Error()) // PBKDF2 fails only for invalid parameters.
 	}
-	return hex.EncodeToString(key)
+	fingerprint := hex.EncodeToString(key)
+	fingerprints.Store(input, fingerprint)
+	return fingerprint
 }
 
 const (

@@ -18,6 +18,8 @@ const (
 	FeatureInspection Feature = "inspection"
 	// FeaturePluginCheck finds out whether anything uses a plugin that a deployment would remove.
 	FeaturePluginCheck Feature = "plugin check"
+	// FeatureDefinitionsCheck validates ordinary definitions on a running node.
+	FeatureDefinitionsCheck Feature = "definitions check"
 	// FeatureBackup backs up and restores the nodes' data.
 	FeatureBackup Feature = "backup"
 	// FeaturePulse makes each node send a health report, called a pulse, several times a second to Warren's
@@ -70,6 +72,8 @@ var consequences = map[Feature]string{
 	FeatureTempQueues:  "the temporary queues of a lost node make publishes to their exchanges fail",
 	FeaturePluginCheck: "a plugin must be disabled by hand before a deployment can remove it",
 	FeatureFaults:      "some faults of `warren verify` cannot be injected",
+	FeatureDefinitionsCheck: "new definitions are always validated on a temporary node, which takes several " +
+		"seconds",
 }
 
 // Consequence describes what happens without the feature.

@@ -140,7 +140,7 @@ func (o *options) importDefinitions(
 	for _, warning := range written.Warnings(target.Series, items) {
 		cmd.PrintErrln("warning:", warning)
 	}
-	if err := newValidator(cmd, c).Validate(cmd.Context(), items, written); err != nil {
+	if err := liveState.Validate(cmd.Context(), newValidator(cmd, c), items, written); err != nil {
 		return fmt.Errorf(needsCorrections, flags.outputFile, err)
 	}
 	return nil

@@ -75,8 +75,7 @@ type Options struct {
 	// RestoreUsers recreates users that were deleted outside Warren, and resets passwords that were changed
 	// outside Warren.
 	RestoreUsers bool
-	// Validator validates new and changed definitions on a temporary node before they are applied to
-	// the cluster.
+	// Validator validates new and changed definitions before they are applied. See [State.Validate].
 	Validator Validator
 	// Progress reports how many changes have been applied, if that takes long.
 	Progress progress.Func
@@ -234,7 +233,7 @@ func (r *applier) check(ctx context.Context, plan definitions.Plan) error {
 	if r.isOneRequest(plan) {
 		return nil
 	}
-	if err := r.options.Validator.Validate(ctx, plan.ItemsToDeclare(), r.desired); err != nil {
+	if err := r.state.Validate(ctx, r.options.Validator, plan.ItemsToDeclare(), r.desired); err != nil {
 		return err
 	}
 	if r.options.AcceptLoss {
@@ -244,8 +243,8 @@ func (r *applier) check(ctx context.Context, plan definitions.Plan) error {
 	return r.state.checkTruncation(ctx, r.schedule.truncation.Limits)
 }
 
-// isOneRequest reports whether the plan declares everything with a single request. It then needs no temporary
-// node, because nothing has been changed if the cluster rejects that request.
+// isOneRequest reports whether the plan declares everything with a single request. It then needs no
+// validation, because nothing has been changed if the cluster rejects that request.
 func (r *applier) isOneRequest(plan definitions.Plan) bool {
 	items := plan.ItemsToDeclare()
 	return len(items) == 1 && len(r.schedule.truncation.Interim) == 0 &&

@@ -32,6 +32,11 @@ type Validator struct {
 	OnStart func()
 }
 
+// acceptsAll reports whether the validation is turned off.
+func (v Validator) acceptsAll() bool {
+	return len(v.Engines) == 0 || os.Getenv(topology.SkipValidationVariable) == "1"
+}
+
 // Validate declares the items on a temporary node. It also declares the definitions that the items depend on,
 // such as their virtual hosts, and looks these up in known. If RabbitMQ rejects any of the items, the error
 // is a [topology.Problems] that lists them all.
@@ -39,7 +44,7 @@ func (v Validator) Validate(
 	ctx context.Context, items []definitions.Item, known ...*definitions.Application,
 ) error {
 	probes := probesFor(items, known)
-	if len(probes) == 0 || len(v.Engines) == 0 || os.Getenv(topology.SkipValidationVariable) == "1" {
+	if len(probes) == 0 || v.acceptsAll() {
 		return nil
 	}
 	if v.OnStart != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"warren/internal/rabbitmq/erlang"
+	"warren/topology"
 )
 
 // call calls a function of warren_node.erl on a node, and decodes the return value into result unless
@@ -16,6 +17,24 @@ func (c *Client) call(ctx context.Context, node, function string, argument, resu
 func (c *Client) Evaluator(node string) erlang.Evaluator {
 	return func(ctx context.Context, script string) (string, error) {
 		return c.config.Tools.Run(ctx, Command{Tool: CTL, Node: node, Args: []string{"eval"}, Input: script})
+	}
+}
+
+// QuickEvaluator is like [Client.Evaluator] for calls that do no harm if they run twice. It first tries
+// erl_call, which does not have to start an Erlang VM, but cannot connect if the nodes of a stack use TLS.
+func (c *Client) QuickEvaluator(node string, stack topology.Outputs) erlang.Evaluator {
+	if stack.HasTLS() {
+		return c.Evaluator(node)
+	}
+	return func(ctx context.Context, script string) (string, error) {
+		// With -R, the node chooses the name of the caller. It reuses these names, which saves atoms.
+		args := []string{"-sname", node, "-R", "-fetch_stdout", "-no_result_term", "-e"}
+		output, err := c.config.Tools.Run(ctx, Command{Tool: "erl_call", Node: node, Args: args, Input: script})
+		if ctx.Err() != nil || err == nil && erlang.HasAnswer(output) {
+			return output, err
+		}
+		// An image may lack erl_call, and rabbitmqctl explains a failure better.
+		return c.Evaluator(node)(ctx, script)
 	}
 }
 

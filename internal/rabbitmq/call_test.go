@@ -1,13 +1,16 @@
 package rabbitmq_test
 
 import (
+	"context"
 	"encoding/base64"
+	"errors"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/rabbitmq"
+	"warren/topology"
 )
 
 func TestQuorumGroups(t *testing.T) {
@@ -75,4 +78,41 @@ func TestACommandWithInputHasNoOptions(t *testing.T) {
 func clientReturning(result string) *rabbitmq.Client {
 	answer := base64.StdEncoding.EncodeToString([]byte(`{"result":` + result + "}"))
 	return rabbitmq.New(rabbitmq.Config{Tools: &fakeTools{output: "warren-answer:" + answer + "\nok\n"}})
+}
+
+// scriptedTools answers each tool with a fixed output, or fails if it has none. It records the tools it ran.
+type scriptedTools struct {
+	outputs map[string]string
+	ran     []string
+}
+
+func (s *scriptedTools) Run(_ context.Context, command rabbitmq.Command) (string, error) {
+	s.ran = append(s.ran, command.Tool)
+	output, exists := s.outputs[command.Tool]
+	if !exists {
+		return "", errors.New("not found")
+	}
+	return output, nil
+}
+
+func TestQuickEvaluatorFallsBackOnRabbitmqctl(t *testing.T) {
+	const answer, ctl = "warren-answer:e30=", rabbitmq.CTL
+	for name, test := range map[string]struct {
+		outputs map[string]string
+		url     string
+		want    []string
+	}{
+		"answer":    {outputs: map[string]string{"erl_call": answer}, want: []string{"erl_call"}},
+		"no answer": {outputs: map[string]string{"erl_call": "", ctl: answer}, want: []string{"erl_call", ctl}},
+		"missing":   {outputs: map[string]string{ctl: answer}, want: []string{"erl_call", ctl}},
+		"TLS":       {outputs: map[string]string{ctl: answer}, url: "https://host", want: []string{ctl}},
+	} {
+		tools := &scriptedTools{outputs: test.outputs}
+		client := rabbitmq.New(rabbitmq.Config{Tools: tools})
+		evaluate := client.QuickEvaluator("rabbit@a", topology.Outputs{ManagementURL: test.url})
+		output, err := evaluate(t.Context(), "ok.")
+		require.NoError(t, err, name)
+		assert.Equal(t, answer, output, name)
+		assert.Equal(t, test.want, tools.ran, name)
+	}
 }

@@ -84,7 +84,7 @@ func (m *Migration) Plan(ctx context.Context) (Plan, error) {
 	if err != nil {
 		return plan, err
 	}
-	return plan, m.Validator.Validate(ctx, plan.Items, plan.Application, m.New.Actual)
+	return plan, m.New.Validate(ctx, m.Validator, plan.Items, plan.Application, m.New.Actual)
 }
 
 func (m *Migration) checkPlugins(target definitions.Target, needed []string) error {

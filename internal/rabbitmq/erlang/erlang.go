@@ -54,6 +54,9 @@ type Evaluator func(ctx context.Context, script string) (output string, err erro
 // answerPrefix starts the line on which loader.erl prints the result of a call, as base64-encoded JSON.
 const answerPrefix = "warren-answer:"
 
+// HasAnswer reports whether the output of an [Evaluator] contains the outcome of a call.
+func HasAnswer(output string) bool { return strings.Contains(output, answerPrefix) }
+
 // Run makes the call in a running Erlang VM, and decodes the return value into result unless result is nil.
 // If the function raises an exception, the error describes it but omits the function's arguments.
 func (c Call) Run(ctx context.Context, evaluate Evaluator, result any) error {

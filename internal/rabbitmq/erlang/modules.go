@@ -32,6 +32,8 @@ var (
 	doctorSource string
 	//go:embed warren_plugins.erl
 	pluginsSource string
+	//go:embed warren_definitions.erl
+	definitionsSource string
 	//go:embed warren_lock.erl
 	lockSource string
 	//go:embed node_pulse.erl
@@ -131,6 +133,11 @@ func Fault(function string, argument any) Call {
 // Plugins returns a call of a function in warren_plugins.erl, which finds the objects that need a plugin.
 func Plugins(function string, argument any) Call {
 	return Call{module: module{"warren_plugins", pluginsSource}, function: function, argument: argument}
+}
+
+// Definitions returns a call of a function in warren_definitions.erl, which validates definitions.
+func Definitions(function string, argument any) Call {
+	return Call{module: module{"warren_definitions", definitionsSource}, function: function, argument: argument}
 }
 
 // Lock returns a call of a function in warren_lock.erl, which keeps two commands from stopping nodes at once.

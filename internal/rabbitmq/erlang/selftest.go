@@ -34,6 +34,7 @@ func testedModules() []testedModule {
 		{Loss("", nil).module, []topology.Feature{topology.FeatureDeployment}},
 		{Lock("", nil).module, []topology.Feature{topology.FeatureDeployment}},
 		{Plugins("", nil).module, []topology.Feature{topology.FeaturePluginCheck}},
+		{Definitions("", nil).module, []topology.Feature{topology.FeatureDefinitionsCheck}},
 		{Transfer("", nil).module, []topology.Feature{topology.FeatureMessages, topology.FeatureBackup}},
 		{resident[topology.ModuleNodePulse], []topology.Feature{topology.FeaturePulse, topology.FeatureRepairs}},
 		{resident[topology.ModuleReplicaGuard], []topology.Feature{topology.FeatureRepairs}},

@@ -57,7 +57,7 @@ func (c *classifier) kindOf(m messages.Message) kind {
 	if m.Death == nil {
 		return published
 	}
-	if m.Death.Queue == c.queue.Name || m.Header("x-first-death-queue") == c.queue.Name {
+	if m.Death.Queue == c.queue.Name || m.Header(firstDeathQueueHeader) == c.queue.Name {
 		return retrying
 	}
 	// In a loop of queues with a TTL, messages go round by themselves. Without one, the loop is only a way to

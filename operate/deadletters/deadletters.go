@@ -19,6 +19,12 @@ import (
 	"warren/topology"
 )
 
+// These are the only headers that decide whether a message is resent, and how.
+const (
+	firstDeathQueueHeader = "x-first-death-queue"
+	originalKeyHeader     = "x-original-routingKey"
+)
+
 // Selection selects messages. A message is selected if it matches all fields that are set.
 type Selection struct {
 	// Queue is the queue that most recently dead-lettered the message, and Reason is the reason why it did so.
@@ -249,7 +255,7 @@ func checkDestination(to messages.Queue) error {
 // an application republished the message to this queue without that header, the keys are unknown: the
 // x-death header is then from an earlier retry, and does not describe the latest failure.
 func originalRoutingKeys(m messages.Message) []string {
-	if key, ok := m.Header("x-original-routingKey").(string); ok {
+	if key, ok := m.Header(originalKeyHeader).(string); ok {
 		return []string{key}
 	}
 	if m.Death == nil || m.Death.Republished {
@@ -352,7 +358,9 @@ func (q Queue) transfer(
 	}
 	return messages.Transfer{
 		From: q.Broker, Queue: q.Name, To: q.Broker,
-		Details: true, Limit: s.Count, BeforeRemove: save, Progress: q.Progress,
+		// Only a deletion needs the whole message, to recognize and to save it.
+		Details: s.digests != nil, Headers: []string{firstDeathQueueHeader, originalKeyHeader},
+		Limit: s.Count, BeforeRemove: save, Progress: q.Progress,
 		Decide: func(m messages.Message) messages.Decision {
 			if !s.matches(m) {
 				return messages.Keep("")

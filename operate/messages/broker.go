@@ -19,6 +19,9 @@ import (
 type Broker struct {
 	// cluster is nil for a single node.
 	cluster *cluster.Cluster
+	// nodes are the cluster's nodes, in the order in which the next connection tries them. The node of the
+	// current connection is therefore the last one.
+	nodes []topology.NodeOutput
 	// connect opens a new session, which is a connection to Warren's Erlang module warren_transfer on one
 	// node.
 	connect func(context.Context) (*session, error)
@@ -29,24 +32,39 @@ type Broker struct {
 // OnCluster returns a broker for a running stack. It uses one node at a time, and switches to the next node
 // after an error.
 func OnCluster(c *cluster.Cluster) *Broker {
-	nodes := c.Nodes()
-	connect := func(ctx context.Context) (*session, error) {
+	b := &Broker{cluster: c, nodes: c.Nodes()}
+	b.connect = func(ctx context.Context) (*session, error) {
 		if err := c.Outputs().SelfTest.Check(topology.FeatureMessages); err != nil {
 			return nil, wait.Abort(err)
 		}
-		return cluster.FirstAnswer(ctx, nodes, func(node topology.NodeOutput) (*session, error) {
+		return cluster.FirstAnswer(ctx, b.nodes, func(node topology.NodeOutput) (*session, error) {
 			// Rotate the list, so that the next connection starts with the node after this one.
-			nodes = slices.Concat(nodes[1:], nodes[:1])
-			return openSession(ctx, c.DockerOn(node.Host), node.Container)
+			b.nodes = slices.Concat(b.nodes[1:], b.nodes[:1])
+			// A listener that nobody connects to ends by itself.
+			evaluate := c.RabbitMQ().QuickEvaluator(node.NodeName, c.Outputs())
+			return openSession(ctx, c.DockerOn(node.Host), node.Container, evaluate)
 		})
 	}
-	return &Broker{cluster: c, connect: connect}
+	return b
+}
+
+// switchTo makes the next request use the given node, if that is one of the cluster's nodes. The current
+// connection must not hold any messages.
+func (b *Broker) switchTo(nodeName string) error {
+	i := slices.IndexFunc(b.nodes, func(node topology.NodeOutput) bool { return node.NodeName == nodeName })
+	if i < 0 || i == len(b.nodes)-1 && b.session != nil {
+		return nil
+	}
+	b.nodes = slices.Concat(b.nodes[i:], b.nodes[:i])
+	return b.Close()
 }
 
 // InContainer returns a broker for the single node in a container, such as a temporary node that runs on
 // data from a backup.
 func InContainer(docker *engine.Client, id string) *Broker {
-	return &Broker{connect: func(ctx context.Context) (*session, error) { return openSession(ctx, docker, id) }}
+	return &Broker{connect: func(ctx context.Context) (*session, error) {
+		return openSession(ctx, docker, id, docker.Evaluator(id))
+	}}
 }
 
 // Close closes the connection, if there is one. The broker can be used again afterwards.
@@ -101,6 +119,19 @@ func (b *Broker) Describe(ctx context.Context, name rabbitmq.QueueName) (Queue, 
 		return Queue{}, fmt.Errorf("%s %w", describeName(name), ErrNoQueue)
 	}
 	return response.Queue.toQueue(name), nil
+}
+
+// AwaitNewQueue waits until a queue that may have just been declared can be trusted with messages. That takes
+// [NewQueueDelay], unless all nodes run replica_guard.erl, which saves a replica before it confirms anything.
+func (b *Broker) AwaitNewQueue(ctx context.Context, q Queue) error {
+	var response struct{ Guarded bool }
+	if _, err := b.call(ctx, "guarded", nil, nil, &response); err != nil {
+		return err
+	}
+	if response.Guarded && q.Type == topology.QuorumQueue {
+		return nil
+	}
+	return wait.Sleep(ctx, NewQueueDelay)
 }
 
 // ErrAlarm indicates that a memory or disk alarm is in effect.

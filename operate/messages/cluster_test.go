@@ -390,7 +390,7 @@ func testForgedDeathsAreNotSentBack(n *testNode, queueType string) {
 	// Put three messages into the dead-letter queue: one that "work" really dead-lettered, one whose forged
 	// x-death header names the queue "private", and one with a malformed header. Only the first may be sent
 	// back.
-	n.publish(work, 1, amqp.Publishing{Expiration: "600000"})
+	n.publish(work, 1, amqp.Publishing{Expiration: "600000", Headers: amqp.Table{"wanted": "a", "other": "b"}})
 	require.NoError(n.t, n.get(work).Reject(false))
 	n.publish(deadLetterQueue, 1,
 		amqp.Publishing{Headers: amqp.Table{"x-death": []any{amqp.Table{"queue": private.Name}}}})
@@ -401,9 +401,12 @@ func testForgedDeathsAreNotSentBack(n *testNode, queueType string) {
 		if m.Death == nil {
 			return Keep("no death")
 		}
+		if m.Death.Queue == work.Name {
+			assert.Equal(n.t, map[string]any{"wanted": "a"}, m.Properties["headers"])
+		}
 		return SendBack("/", *m.Death)
 	})
-	resend.Details = true
+	resend.Headers = []string{"wanted"}
 	result := n.mustRun(resend)
 	assert.Equal(n.t, 1, result.Moved)
 	// Kept counts the messages by reason, and the two remaining messages have different reasons.
@@ -413,6 +416,7 @@ func testForgedDeathsAreNotSentBack(n *testNode, queueType string) {
 	assert.Equal(n.t, "user.created", resent.RoutingKey)
 	assert.Equal(n.t, "600000", resent.Expiration)
 	assert.NotContains(n.t, resent.Headers, "x-death")
+	assert.Equal(n.t, "b", resent.Headers["other"])
 	require.NoError(n.t, resent.Reject(false))
 	n.awaitReady(deadLetterQueue, 3)
 }

@@ -40,7 +40,7 @@ type Message struct {
 	TTL *time.Duration `json:"-"`
 
 	// The following three fields are set only if the message was read with [Transfer.Details]. They show the
-	// message as an AMQP 0-9-1 consumer would receive it.
+	// message as an AMQP 0-9-1 consumer would receive it. [Transfer.Headers] sets a part of them.
 
 	// Properties contains the properties that are set, under names such as "message_id" and "headers". A
 	// string that is not valid UTF-8, or that starts with "base64:", is encoded in base64 and gets that prefix.

@@ -183,3 +183,16 @@ func TestMessagesAreNotSentBackToAQueueThatCouldBeDeleted(t *testing.T) {
 	q.Consumers = 1
 	assert.Len(t, decide(sendBackToWork, q).targets, 1)
 }
+
+func TestSwitchingToANodeKeepsTheOthersInTurn(t *testing.T) {
+	b := &Broker{nodes: []topology.NodeOutput{{NodeName: "a"}, {NodeName: "b"}, {NodeName: "c"}}}
+	connected, _ := net.Pipe()
+	b.session = newSession(connected)
+	for _, name := range []string{"c", "", "unknown"} {
+		require.NoError(t, b.switchTo(name))
+		assert.NotNil(t, b.session, "switching to %q must keep the connection to c", name)
+	}
+	require.NoError(t, b.switchTo("b"))
+	assert.Nil(t, b.session)
+	assert.Equal(t, []topology.NodeOutput{{NodeName: "b"}, {NodeName: "c"}, {NodeName: "a"}}, b.nodes)
+}

@@ -44,6 +44,9 @@ type Queue struct {
 	DeadLettersAtLeastOnce bool
 	// DelayedRetry describes how a quorum queue delays requeued messages. It is empty if there is no delay.
 	DelayedRetry string
+
+	// node is the node of a classic queue.
+	node string
 }
 
 // queueFields is the JSON description of a queue that warren_transfer.erl sends. Its durations are in
@@ -51,11 +54,13 @@ type Queue struct {
 type queueFields struct {
 	Queue
 	MessageTTL, Expires *int64
+	Node                string
 }
 
 func (f queueFields) toQueue(name rabbitmq.QueueName) Queue {
 	q := f.Queue
 	q.QueueName = name
+	q.node = f.Node
 	q.MessageTTL = durationFromMilliseconds(f.MessageTTL)
 	q.Expires = durationFromMilliseconds(f.Expires)
 	return q

@@ -45,14 +45,16 @@ type session struct {
 
 // openSession loads the warren_transfer module into the node that runs in the given container, and connects
 // to that module.
-func openSession(ctx context.Context, docker *engine.Client, container string) (*session, error) {
+func openSession(
+	ctx context.Context, docker *engine.Client, container string, evaluate erlang.Evaluator,
+) (*session, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var listener struct {
 		Port  int
 		Token string
 	}
-	if err := erlang.Transfer("listen", nil).Run(ctx, docker.Evaluator(container), &listener); err != nil {
+	if err := erlang.Transfer("listen", nil).Run(ctx, evaluate, &listener); err != nil {
 		return nil, fmt.Errorf("RabbitMQ is not running, or cannot load Warren's Erlang module: %w", err)
 	}
 	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(listener.Port))

@@ -43,6 +43,9 @@ type Transfer struct {
 
 	// Details requests the properties, the body and the most recent x-death entry of each message.
 	Details bool
+	// Headers requests only the named headers, the message ID and the most recent x-death entry, which is much
+	// cheaper than Details. It has no effect together with Details.
+	Headers []string
 	// Drains declares that the transfer is meant to empty the queue. It must be true only if Decide never
 	// keeps a message. The transfer then stops as soon as a destination does not accept a message. It may also
 	// run on a queue whose delivery limit cannot be raised (see execute).
@@ -151,6 +154,12 @@ func (r *transferRun) execute(ctx context.Context, retry bool) error {
 		return err
 	}
 	r.source = source
+	// A classic queue hands out its messages one at a time, which is several times slower from another node.
+	if source.Ready > maxBatch {
+		if err := r.From.switchTo(source.node); err != nil {
+			return err
+		}
+	}
 
 	// Reading a message and requeuing it counts towards the queue's delivery limit, so raise the limit to keep
 	// the queue from dropping messages. A transfer that drains the queue does not intend to requeue any, so it
@@ -295,6 +304,9 @@ func (r *transferRun) readBatch(ctx context.Context) error {
 	}
 	var response struct{ Messages []messageFields }
 	fields := request{"queue": r.Queue, "count": count, "details": r.Details, "types": r.BeforeRemove != nil}
+	if !r.Details && len(r.Headers) > 0 {
+		fields["details"] = r.Headers
+	}
 	blobs, err := r.From.call(ctx, "take", fields, nil, &response)
 	if err != nil {
 		return err

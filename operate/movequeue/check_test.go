@@ -196,3 +196,10 @@ func TestATemporaryDeliveryLimitIsNotAChange(t *testing.T) {
 	assert.ErrorContains(t, check(temporary, "^other$", 20), "delivery-limit is 1000000 for old")
 	assert.ErrorContains(t, check("permanent", "^old$", 20), "delivery-limit is 1000000 for old")
 }
+
+func TestATransferOnlyCountsAsQuietIfAnArrivalWouldShow(t *testing.T) {
+	assert.True(t, keepsArrivals(messages.Queue{Ready: 5}, 5))
+	assert.False(t, keepsArrivals(messages.Queue{Ready: 5}, 6), "the transfer has moved an arrival")
+	assert.False(t, keepsArrivals(messages.Queue{Ready: 5, Consumers: 1}, 5), "a consumer may have taken it")
+	assert.False(t, keepsArrivals(messages.Queue{Ready: 5, MessageTTL: new(time.Second)}, 5), "it may have expired")
+}

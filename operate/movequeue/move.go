@@ -21,8 +21,10 @@ import (
 )
 
 const (
-	// quietPeriod is how long the old queue has to stay empty before a move ends.
+	// quietPeriod is how long no message may arrive in the old queue before a move ends.
 	quietPeriod = 5 * time.Second
+	// pollInterval is the time between two looks at the old queue while it has nothing to move.
+	pollInterval = 250 * time.Millisecond
 	// stallTimeout limits two things: how long a move waits for messages that other consumers hold, and how
 	// long it keeps moving newly arriving messages once it has moved the backlog.
 	stallTimeout = 5 * time.Minute
@@ -171,7 +173,7 @@ func (r *moveRun) prepare(ctx context.Context) error {
 	}
 
 	// Wait even if the queue already existed, because an interrupted run may have declared it a moment ago.
-	return wait.Sleep(ctx, messages.NewQueueDelay)
+	return r.broker.AwaitNewQueue(ctx, to)
 }
 
 // declare declares the new queue if it does not exist, and reports whether it did so.
@@ -245,11 +247,12 @@ func bindingsOf(actual *definitions.Application, queue definitions.ID) []definit
 	return bindings
 }
 
-// moveMessages moves messages until the old queue has been empty for the quiet period.
+// moveMessages moves messages until the old queue is empty, and none has arrived for the quiet period.
 func (r *moveRun) moveMessages(ctx context.Context) error {
 	var deadline time.Time
+	quietSince := time.Now()
 	for {
-		from, done, err := r.awaitMessages(ctx)
+		from, done, err := r.awaitMessages(ctx, quietSince)
 		if err != nil || done {
 			return err
 		}
@@ -257,8 +260,13 @@ func (r *moveRun) moveMessages(ctx context.Context) error {
 			return fmt.Errorf("messages keep arriving in %s. Change the publishers and the dead-letter routing keys "+
 				"that use its name to %s", r.From, r.To)
 		}
+		began, movedBefore := time.Now(), r.result.Messages
 		if err := r.transfer(ctx, from); err != nil {
 			return err
+		}
+		quietSince = time.Now()
+		if keepsArrivals(from, r.result.Messages-movedBefore) {
+			quietSince = began
 		}
 		// The deadline starts only after the backlog has been moved, however long that takes.
 		if deadline.IsZero() {
@@ -267,10 +275,17 @@ func (r *moveRun) moveMessages(ctx context.Context) error {
 	}
 }
 
-// awaitMessages waits until the old queue has messages that are ready, or until it has been empty for the
-// quiet period. done is true in the second case.
-func (r *moveRun) awaitMessages(ctx context.Context) (from messages.Queue, done bool, err error) {
-	emptySince := time.Now()
+// keepsArrivals reports whether a message that has arrived during a transfer must still be in the old queue.
+// The time of the transfer then counts towards the quiet period. from is the queue before the transfer.
+func keepsArrivals(from messages.Queue, moved int) bool {
+	return moved == from.Ready && from.Consumers == 0 && from.Unacknowledged == 0 && from.MessageTTL == nil
+}
+
+// awaitMessages waits until the old queue has messages that are ready, or until it is empty and none has
+// arrived for the quiet period, which has begun at quietSince. done is true in the second case.
+func (r *moveRun) awaitMessages(
+	ctx context.Context, quietSince time.Time,
+) (from messages.Queue, done bool, err error) {
 	lastReport := ""
 	check := func(ctx context.Context) (err error) {
 		from, err = r.broker.Describe(ctx, r.queueName(r.From))
@@ -278,23 +293,23 @@ func (r *moveRun) awaitMessages(ctx context.Context) (from messages.Queue, done 
 		case errors.Is(err, messages.ErrNoQueue):
 			return wait.Abort(err)
 		case err != nil:
-			emptySince = time.Now()
+			quietSince = time.Now()
 			return err
 		case from.Ready > 0:
 			return nil
 		case from.Unacknowledged > 0:
-			emptySince = time.Now()
+			quietSince = time.Now()
 			return wait.AtStage(from.Unacknowledged,
 				fmt.Errorf("it has %s that consumers have not acknowledged, or that "+
 					"wait for a delayed retry", english.Plural(from.Unacknowledged, "message")))
-		case time.Since(emptySince) < quietPeriod:
+		case time.Since(quietSince) < quietPeriod:
 			return errors.New("it is empty, but more messages could arrive")
 		}
 		done = true
 		return nil
 	}
 	goal := r.From + " to stay empty"
-	err = wait.WhileProgressing(ctx, stallTimeout, time.Second, goal, func(ctx context.Context) error {
+	err = wait.WhileProgressing(ctx, stallTimeout, pollInterval, goal, func(ctx context.Context) error {
 		err := check(ctx)
 		if err != nil && err.Error() != lastReport {
 			lastReport = err.Error()

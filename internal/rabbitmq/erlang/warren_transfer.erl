@@ -113,9 +113,14 @@ read_blob(Socket) ->
     {ok, Blob} = gen_tcp:recv(Socket, 0, ?REQUEST_TIMEOUT),
     Blob.
 
+%% respond sends all frames at once, because a packet for each would cost more than moving its message. The next
+%% request fails if the connection is lost.
 respond(Socket, Response, Blobs) ->
     Frames = [rabbit_json:encode(Response#{blobs => length(Blobs)}) | Blobs],
-    lists:foreach(fun(Frame) -> gen_tcp:send(Socket, Frame) end, Frames).
+    _ = inet:setopts(Socket, [{packet, raw}]),
+    _ = gen_tcp:send(Socket, [[<<(iolist_size(Frame)):32>>, Frame] || Frame <- Frames]),
+    _ = inet:setopts(Socket, [{packet, 4}]),
+    ok.
 
 handle(<<"describe">>, #{<<"queue">> := Name}, [], Session) ->
     case rabbit_amqqueue:lookup(queue_name(Name)) of
@@ -147,6 +152,10 @@ handle(<<"disks">>, _, [], Session) ->
      || Node <- rabbit_nodes:all_running()
     ],
     {#{disks => Disks}, [], Session};
+handle(<<"guarded">>, _, [], Session) ->
+    %% replica_guard stores this term when it is installed.
+    Answers = erpc:multicall(rabbit_nodes:all_running(), persistent_term, get, [replica_guard], ?QUEUE_TIMEOUT),
+    {#{guarded => lists:all(fun({Class, _}) -> Class =:= ok end, Answers)}, [], Session};
 handle(<<"take">>, #{<<"queue">> := Name, <<"count">> := Count, <<"details">> := Details} = Request, [], Session) ->
     Queue = lookup(Name),
     Filled =
@@ -293,7 +302,7 @@ contents(classic, Queue) ->
     #{messages_ready := Ready, messages_unacknowledged := Held, message_bytes := Bytes, consumers := Consumers} =
         maps:from_list(Info),
     is_integer(Ready) orelse error(queue_is_not_running),
-    #{ready => Ready, unacknowledged => Held, bytes => Bytes, consumers => Consumers};
+    #{ready => Ready, unacknowledged => Held, bytes => Bytes, consumers => Consumers, node => amqqueue:qnode(Queue)};
 contents(quorum, Queue) ->
     #{
         num_messages := Total, num_ready_messages := Ready, num_consumers := Consumers,
@@ -650,7 +659,7 @@ update_properties(#basic_message{content = Content} = Message, Update) ->
 %%% Describing messages
 
 %% describe_message returns the fields of a message for the client, and its blobs: the message itself and, if
-%% details are wanted, its body.
+%% all details are wanted, its body. Details is a boolean, or the names of the only headers that are wanted.
 describe_message(Id, Message, Details) ->
     {MetadataSize, BodySize} = sizes(Message),
     Fields = maps:merge(annotations(Message), #{id => Id, size => BodySize, metadataSize => MetadataSize}),
@@ -662,7 +671,14 @@ describe_message(Id, Message, Details) ->
             Headers = maps:get(headers, Properties, []),
             Shown = maps:map(fun(_, Value) -> json_value(Value) end, maps:remove(headers, Properties)),
             {Fields#{properties => Shown#{headers => json_field(table, Headers)}, death => last_death(Headers)},
-             [term_to_binary(Message), Body]}
+             [term_to_binary(Message), Body]};
+        Names ->
+            {Properties, _} = properties_and_body(amqp091_content(Message)),
+            Headers = maps:get(headers, Properties, []),
+            Wanted = [Header || {Name, _, _} = Header <- Headers, lists:member(Name, Names)],
+            Shown = maps:map(fun(_, Value) -> json_value(Value) end, maps:with([message_id], Properties)),
+            {Fields#{properties => Shown#{headers => json_field(table, Wanted)}, death => last_death(Headers)},
+             [term_to_binary(Message)]}
     end.
 
 %% sizes returns the sizes of a message's metadata and of its body.
@@ -896,6 +912,7 @@ self_test(#{quorum := Quorum, stream := Stream, classic := Classic}) ->
     {#{nodes := [#{use := _}]}, [], _} = handle(<<"memory">>, #{}, [], Session()),
     {#{disks := [#{limit := DiskLimit}]}, [], _} = handle(<<"disks">>, #{}, [], Session()),
     true = is_integer(DiskLimit),
+    {#{guarded := _}, [], _} = handle(<<"guarded">>, #{}, [], Session()),
 
     put_test_message(Source, <<"test.key">>),
     #{type := quorum, ready := 1, unacknowledged := 0, maxLength := 10, deliveryLimit := 5,

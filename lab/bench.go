@@ -43,6 +43,7 @@ func newBench() *cobra.Command {
 			"The exit status is 1 if a measurement failed or lost a message, or if a target was missed or could\n" +
 			"not be checked.",
 		Example: "  warren-lab bench --only throughput --repetitions 3\n" +
+			"  warren-lab bench --only commands --command declare,move-queue --repetitions 1\n" +
 			"  warren-lab bench --only many-queues --queues 1,1000 --fault leader-killed\n" +
 			"  warren-lab bench --only auto-repair --variant vhost-crashed --variant vm-frozen\n" +
 			"  warren-lab bench --only sizing --variant connections --scale 0.1",
@@ -65,14 +66,16 @@ func newBench() *cobra.Command {
 		"how long false-alarms overloads the clusters in each repetition")
 	flags.IntSliceVar(&f.Queues, "queues", []int{1, 1000}, "queue counts to measure in many-queues")
 	flags.StringSliceVar(&f.Faults, "fault", bench.ManyQueuesFaults, "faults to inject in many-queues")
+	flags.StringSliceVar(&f.Commands, "command", nil, "measure only these `NAMES` in the commands benchmark")
 	flags.Float64Var(&f.Scale, "scale", 1,
-		"multiplier for the counts and durations in the sizing benchmarks")
+		"multiplier for the counts and durations in the commands and sizing benchmarks")
 	flags.StringVar(&f.ReportDir, "report", "report", "directory to write the report to")
 	flags.BoolVar(&f.json, "json", false, "print the results as JSON")
 
 	all := bench.All(f.Options)
 	for flag, names := range map[string][]string{
 		"only": bench.Names(all), "variant": bench.VariantNames(all), "fault": bench.ManyQueuesFaults,
+		"command": bench.CommandNames(),
 	} {
 		cobra.CheckErr(
 			cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(names, cobra.ShellCompDirectiveNoFileComp)))
@@ -93,6 +96,12 @@ func (f *benchFlags) validate() error {
 	for _, name := range f.Faults {
 		if !slices.Contains(bench.ManyQueuesFaults, name) {
 			return fmt.Errorf("many-queues has no fault %q: use %s", name, strings.Join(bench.ManyQueuesFaults, ", "))
+		}
+	}
+	for _, name := range f.Commands {
+		if !slices.Contains(bench.CommandNames(), name) {
+			return fmt.Errorf("the commands benchmark has no command %q: use %s", name,
+				strings.Join(bench.CommandNames(), ", "))
 		}
 	}
 	return nil

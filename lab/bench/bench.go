@@ -35,7 +35,9 @@ type Options struct {
 	// ManyQueuesFaults that this benchmark injects.
 	Queues []int
 	Faults []string
-	// Scale multiplies the counts and durations of the sizing benchmarks.
+	// Commands is the subset of [CommandNames] that the commands benchmark measures. If it is empty, all are.
+	Commands []string
+	// Scale multiplies the counts and durations of the commands and sizing benchmarks.
 	Scale float64
 	// ReportDir is the directory in which the results are saved.
 	ReportDir string
@@ -45,9 +47,9 @@ type Options struct {
 // are adjacent.
 func All(o Options) []Benchmark {
 	return slices.Concat(throughputBenchmarks(), outages(), []Benchmark{
-		temporaryQueues(), falseAlarms(), autoRepairs(), repairCPU(), firstDeployment(), remoteHosts(),
+		temporaryQueues(), falseAlarms(), autoRepairs(), repairCPU(), commands(o), remoteHosts(),
 		rollingDeployment(), queueTypes(), manyQueues(o), electionStorm(), fastProducer(o.Scale),
-		recoveryTimes(o.Scale), statusCost(o.Scale),
+		recoveryTimes(o.Scale),
 	})
 }
 
@@ -114,9 +116,7 @@ func (b *Bench) measure(ctx context.Context, benchmark Benchmark) {
 				skipped[variant.Name] = true
 				b.record(Sample{Skipped: err.Error()})
 			default:
-				row := result.findOrAddRow(variant.Name)
-				row.Errors = append(row.Errors, err.Error())
-				b.logf("  %s FAILED: %v", variant.Name, err)
+				b.recordFailure(variant.Name, err)
 				b.removeScratch(ctx) // The stack is in an unknown state after a failure.
 			}
 		}
@@ -142,6 +142,13 @@ func (b *Bench) record(s Sample) {
 	if err := b.save(); err != nil {
 		b.logf("%v", err) // Run stops if saving fails again at the end of this benchmark.
 	}
+}
+
+// recordFailure adds the error of a measurement to a row.
+func (b *Bench) recordFailure(name string, err error) {
+	row := b.result().findOrAddRow(name)
+	row.Errors = append(row.Errors, err.Error())
+	b.logf("  %s FAILED: %v", name, err)
 }
 
 func (b *Bench) save() error {

@@ -256,18 +256,17 @@ func TestALostMessageFailsTheRun(t *testing.T) {
 	assert.EqualError(t, Run{Benchmarks: []Result{r}}.Err(), "x: stock settings lost confirmed messages: 2")
 }
 
-func TestDeploymentsHaveARatioButNoTarget(t *testing.T) {
-	for _, benchmark := range []Benchmark{firstDeployment(), rollingDeployment()} {
-		benchmark.Variants = []Variant{{Name: "slow", Measure: func(_ context.Context, b *Bench) error {
-			b.record(Sample{Values: map[string]float64{"time": 30}})
-			b.record(Sample{Row: benchmark.Baseline, Values: map[string]float64{"time": 10}})
-			return nil
-		}}}
-		run, err := testBench(t, 1).Run(t.Context(), []Benchmark{benchmark})
-		require.NoError(t, err)
-		assert.Empty(t, run.Benchmarks[0].Targets)
-		assert.Equal(t, []string{"slow", "30.0 s", "3.00"}, run.Benchmarks[0].Table()[1][:3])
-	}
+func TestRollingDeploymentHasARatioButNoTarget(t *testing.T) {
+	benchmark := rollingDeployment()
+	benchmark.Variants = []Variant{{Name: "slow", Measure: func(_ context.Context, b *Bench) error {
+		b.record(Sample{Values: map[string]float64{"time": 30}})
+		b.record(Sample{Row: benchmark.Baseline, Values: map[string]float64{"time": 10}})
+		return nil
+	}}}
+	run, err := testBench(t, 1).Run(t.Context(), []Benchmark{benchmark})
+	require.NoError(t, err)
+	assert.Empty(t, run.Benchmarks[0].Targets)
+	assert.Equal(t, []string{"slow", "30.0 s", "3.00"}, run.Benchmarks[0].Table()[1][:3])
 }
 
 func TestBenchmarksAreWellFormed(t *testing.T) {

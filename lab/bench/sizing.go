@@ -9,10 +9,9 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/verify/report"
 )
 
-// These are the metrics of the sizing/recovery and sizing/status benchmarks.
+// These are the metrics of the sizing/recovery benchmark.
 var (
 	filledMemory          = Metric{Name: "memory when filled", Unit: Bytes}
 	peakMemory            = Metric{Name: "peak memory", Unit: Bytes}
@@ -20,8 +19,6 @@ var (
 	timeToRecoverFromKill = Metric{Name: "node killed", Unit: Seconds}
 	timeToRestartAll      = Metric{Name: "rolling restart", Unit: Seconds}
 	timeToReplaceVolume   = Metric{Name: "volume replaced", Unit: Seconds}
-	timeToList            = Metric{Name: "time", Unit: Seconds} // the time to query the state of all queues
-	agentMemory           = Metric{Name: "peak memory of an agent", Unit: Bytes}
 )
 
 // replacedNodeIndex is the index of the node whose volume is replaced.
@@ -137,88 +134,4 @@ func watchMemory(ctx context.Context, c *cluster.Cluster) func() float64 {
 		}
 	}()
 	return func() float64 { return float64(peak.Load()) }
-}
-
-// fewQueues is the number of queues with which the sizing/status benchmark measures the commands' fixed cost.
-const fewQueues = 2
-
-// statusRow and listingRow return the row names of the sizing/status benchmark for a number of queues.
-func statusRow(queues int) string { return "warren status, " + report.Number(queues) + " queues" }
-func listingRow(queues int) string {
-	return "rabbitmqctl list_queues, " + report.Number(queues) + " queues"
-}
-
-// statusCost measures the time and memory needed to monitor a few queues, and thousands of queues.
-func statusCost(scale float64) Benchmark {
-	queues := max(scaled(5000, scale), fewQueues+1)
-	measure := func(ctx context.Context, b *Bench) error { return b.measureStatus(ctx, queues) }
-	return Benchmark{
-		Name: "sizing/status",
-		Description: fmt.Sprintf("The cost of monitoring %d and %s idle quorum queues. Both commands are timed "+
-			"from the start of their process to its end.", fewQueues, report.Number(queues)),
-		Metrics:  []Metric{timeToList, agentMemory},
-		Variants: []Variant{{Name: "status", Measure: measure}},
-		Targets: []Target{
-			{Row: statusRow(fewQueues), Metric: timeToList.Name, Against: listingRow(fewQueues), AtMost: 2},
-			{Row: statusRow(queues), Metric: timeToList.Name, Against: listingRow(queues), AtMost: 2},
-			{Row: statusRow(queues), Metric: agentMemory.Name, AtMost: 100 << 20},
-		},
-		Repetitions: 1,
-	}
-}
-
-// compareStatus runs `rabbitmqctl list_queues` and `warren status` in turns, and records their durations.
-func (b *Bench) compareStatus(ctx context.Context, s *scratchStack, queues int) error {
-	const rounds = 7
-	warren := installation{dir: s.root, binary: warrenProgram(s.root)}
-	for range rounds {
-		began := time.Now()
-		if _, err := s.cluster.Run(ctx, s.cluster.Nodes()[0].Container, "rabbitmqctl", "list_queues"); err != nil {
-			return err
-		}
-		b.record(Sample{
-			Row: listingRow(queues), Values: map[string]float64{timeToList.Name: time.Since(began).Seconds()},
-		})
-		began = time.Now()
-		if err := warren.run(ctx, "status", "--stack", scratchName); err != nil {
-			return err
-		}
-		b.record(Sample{
-			Row: statusRow(queues), Values: map[string]float64{timeToList.Name: time.Since(began).Seconds()},
-		})
-	}
-	return nil
-}
-
-func (b *Bench) measureStatus(ctx context.Context, count int) error {
-	s, err := b.newScratch(ctx, largeMemorySetting, "warren:application=[]")
-	if err != nil {
-		return err
-	}
-	c := s.cluster
-	// The larger family of queues includes the smaller one.
-	for _, queues := range []int{fewQueues, count} {
-		if err := b.declareIdleQueues(ctx, c, queues); err != nil {
-			return err
-		}
-		if err := b.compareStatus(ctx, s, queues); err != nil {
-			return err
-		}
-	}
-
-	peakBytes := 0.0
-	for _, node := range c.Nodes() {
-		// The agent is the container's first process, and VmHWM is its peak resident memory.
-		line, err := c.Run(ctx, node.Container, "grep", "VmHWM", "/proc/1/status")
-		if err != nil {
-			return fmt.Errorf("reading the memory usage of the agent in %s: %w", node.Container, err)
-		}
-		var kib float64
-		if _, err := fmt.Sscanf(line, "VmHWM: %g kB", &kib); err != nil {
-			return fmt.Errorf("parsing the memory usage of the agent in %s: %w", node.Container, err)
-		}
-		peakBytes = max(peakBytes, kib*1024)
-	}
-	b.record(Sample{Row: statusRow(count), Values: map[string]float64{agentMemory.Name: peakBytes}})
-	return nil
 }

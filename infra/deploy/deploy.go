@@ -134,6 +134,7 @@ func Open(ctx context.Context, dir, reference string, opts Options) (*Stack, err
 	if err := checkFlags(opts.PulumiFlags); err != nil {
 		return nil, err
 	}
+	opts.Config = inWarrenNamespace(opts.Config)
 	opts.Stdout = cmp.Or[io.Writer](opts.Stdout, os.Stdout)
 	opts.Stderr = cmp.Or[io.Writer](opts.Stderr, os.Stderr)
 	if root, err := project.Find(dir); err == nil && project.Read(root).HasCustomProgram() {

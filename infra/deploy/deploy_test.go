@@ -105,7 +105,7 @@ func TestPreviewChangesNothing(t *testing.T) {
 	p.Write(fakeproject.DevLockFile, `{"pid": 1, "hostname": "elsewhere"}`)
 	s, output := p.openWith("dev", Options{Config: []string{"nodes=5"}})
 	require.NoError(t, s.Preview(t.Context()), output)
-	assert.Regexp(t, `^pulumi stack export --stack dev\npulumi preview --stack dev .* --config nodes=5 --suppress-outputs\n$`,
+	assert.Regexp(t, `^pulumi stack export --stack dev\npulumi preview --stack dev .* --config warren:nodes=5 --suppress-outputs\n$`,
 		p.Calls())
 }
 

@@ -18,6 +18,7 @@ import (
 
 	"warren/internal/project"
 	"warren/topology"
+	"warren/topology/stackconfig"
 )
 
 // This package runs the pulumi command directly. The Automation API would hide the live display, decrypt
@@ -44,6 +45,18 @@ func checkFlags(flags []string) error {
 		return fmt.Errorf("%s cannot be passed to Pulumi: put --stack and --config before the --", flags[i])
 	}
 	return nil
+}
+
+// inWarrenNamespace adds Warren's namespace to the overrides that have none, such as "nodes=5". Pulumi would
+// add the project's namespace, over which the same setting in the stack file takes precedence.
+func inWarrenNamespace(overrides []string) (qualified []string) {
+	for _, setting := range overrides {
+		if key, _, _ := strings.Cut(setting, "="); !strings.Contains(key, ":") {
+			setting = stackconfig.Namespace + setting
+		}
+		qualified = append(qualified, setting)
+	}
+	return qualified
 }
 
 // stackFlags returns the flags that select the stack, and the copy of Pulumi.<stack>.yaml that CopyFiles

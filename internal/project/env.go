@@ -153,17 +153,22 @@ var ErrPassphrase = errors.New("incorrect passphrase")
 func PassphraseError(stack, output string) error {
 	const remedy = "set " + passphraseFileVariable + " or PULUMI_CONFIG_PASSPHRASE to the value that the " +
 		"stack was deployed with"
+	const source = "Get it from whoever deployed the stack, and " + remedy + ". If Warren generated it, it is " +
+		"in ~/.warren/passphrase on their machine, or for a clone in .git/warren/passphrase"
+	_, fileProblem, isUnreadable := strings.Cut(output, "unable to read "+passphraseFileVariable+": ")
 	switch {
+	case isUnreadable:
+		fileProblem, _, _ = strings.Cut(fileProblem, "\n")
+		return fmt.Errorf("stack %q needs its passphrase, which this machine does not have (%s). %s", stack,
+			fileProblem, source)
 	case strings.Contains(output, "passphrase must be set"):
 		// This is not ErrPassphrase, which a restore takes to mean that the passphrase is lost.
 		return fmt.Errorf("stack %q needs a passphrase: %s. For a new stack, choose a passphrase and keep it",
 			stack, remedy)
 	case strings.Contains(output, "incorrect passphrase"):
-		return fmt.Errorf("stack %q: %w: the stack is encrypted with another one than this machine has. Get it "+
-			"from whoever deployed the stack, and %s. If Warren generated it, it is in ~/.warren/passphrase on "+
-			"their machine, or for a clone in .git/warren/passphrase. If that is this machine, unset both variables. "+
-			"If %s has the encryptionsalt of an earlier stack and no secrets, remove that line", stack,
-			ErrPassphrase, remedy, StackFile(stack))
+		return fmt.Errorf("stack %q: %w: the stack is encrypted with another one than this machine has. %s. "+
+			"If that is this machine, unset both variables. If %s has the encryptionsalt of an earlier stack and "+
+			"no secrets, remove that line", stack, ErrPassphrase, source, StackFile(stack))
 	}
 	return nil
 }

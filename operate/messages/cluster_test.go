@@ -37,6 +37,7 @@ func TestTransfers(t *testing.T) {
 				for name, test := range map[string]func(*testNode, string){
 					"messages move unchanged":                         testMessagesMoveUnchanged,
 					"saved messages are added once, and unchanged":    testSavedMessages,
+					"a peek touches only the messages that it shows":  testPeek,
 					"limits are never exceeded":                       testLimitsAreNeverExceeded,
 					"forged x-death headers are not followed":         testForgedDeathsAreNotSentBack,
 					"a lost connection loses nothing":                 testALostConnectionLosesNothing,
@@ -353,6 +354,26 @@ func testSavedMessages(n *testNode, queueType string) {
 	old.Properties = map[string]any{"priority": 256}
 	_, err = n.broker.Rebuild(ctx, []Saved{saved[0], old}, 0)
 	assert.Equal(n.t, InvalidError(1), err)
+}
+
+func testPeek(n *testNode, queueType string) {
+	queue := n.declareQueue("work", queueType, nil)
+	n.publish(queue, 20, amqp.Publishing{Body: []byte("job")})
+	peeked, err := Peek(n.t.Context(), n.broker, queue, 3)
+	require.NoError(n.t, err)
+	require.Len(n.t, peeked, 3)
+	assert.Equal(n.t, "job", string(peeked[0].Body))
+
+	n.awaitReady(queue, 20)
+	redelivered := 0
+	for range 20 {
+		d := n.get(queue)
+		require.NoError(n.t, d.Ack(false))
+		if d.Redelivered {
+			redelivered++
+		}
+	}
+	assert.Equal(n.t, 3, redelivered)
 }
 
 func testLimitsAreNeverExceeded(n *testNode, queueType string) {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"warren/internal/terminal"
+	"warren/topology"
 )
 
 // AccessParameter is the name of the global parameter that stores the [AccessRecord].
@@ -16,6 +17,7 @@ const AccessParameter = "warren_access"
 // AccessRecord is what a cluster remembers so that access that was taken away stays away. It is stored before
 // the changes that it describes are made, so an interrupted run forgets nothing.
 type AccessRecord struct {
+	Format topology.FormatV1 `json:"format"`
 	// Users contains the passwords that the users from the files have had, by user name. Settings contains
 	// the same for each [PasswordSetting], by key.
 	Users    map[string]passwordHistory `json:"users,omitempty"`

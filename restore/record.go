@@ -9,10 +9,12 @@ import (
 
 	"warren/infra/deploy"
 	"warren/internal/atomicfile"
+	"warren/topology"
 )
 
 // restoreRecord is the content of a file in the project that exists until a restore is finished.
 type restoreRecord struct {
+	Format topology.FormatV1 `json:"format"`
 	// Replace lists the nodes whose volumes the restore is deleting.
 	Replace []string `json:"replace,omitempty"`
 	// Archive is the ID of the archive. Archive, DeployBy and Checkpoint are set once the volumes are filled.

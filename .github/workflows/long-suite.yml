@@ -15,6 +15,7 @@ jobs:
         shard: [1, 2, 3, 4, 5, 6, 7, 8]
     steps:
       - uses: actions/checkout@v5
+        with: {fetch-depth: 0} # One test builds the first release.
       - uses: ./.github/actions/setup
       - run: sudo .ci/install long-suite
       # The tests that simulate hosts or mount disks need root, and a skipped test does not count as passed.

@@ -63,6 +63,14 @@ func TestANewerStackIsRefused(t *testing.T) {
 	assert.Empty(t, r.Resources)
 }
 
+func TestAStackWhoseNodesCannotBeReadIsNotTakenForANewOne(t *testing.T) {
+	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
+	r.Outputs["warrenVersion"] = "0.1.0"
+	r.Outputs["nodes"] = "rabbit1"
+	require.ErrorContains(t, deployWith(t, r, deployedEngine(), nil), "cannot be read from its state")
+	assert.Empty(t, r.Resources)
+}
+
 // Outputs in these two forms identify a stack that a development build of Warren deployed.
 func TestAStackFromADevelopmentBuildIsRefused(t *testing.T) {
 	for name, change := range map[string]func(outputs map[string]any){

@@ -24,6 +24,7 @@ import (
 // resources that name these directories from Pulumi's state, but does not delete the directories. The list
 // is therefore kept in a file until Warren has deleted them.
 type directoryRecord struct {
+	Format topology.FormatV1 `json:"format"`
 	// Owner identifies the Pulumi state that the directories belong to. Only directories that are marked with
 	// it are deleted.
 	Owner       string          `json:"owner"`

@@ -3,6 +3,7 @@ package preflight
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/url"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
+	"warren/internal/release"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -74,6 +76,11 @@ func ReadLastDeployment(
 		return LastDeployment{}, err
 	}
 	last := ParseLastDeployment(outputs)
+	if !last.Deployed && last.Version != "" {
+		return LastDeployment{}, errors.Join(release.Check(clusterName, last.Version),
+			fmt.Errorf("the nodes of stack %s cannot be read from its state. Nothing was changed: import an earlier "+
+				"copy of the state, or rebuild it with `warren restore ARCHIVE --state`", clusterName))
+	}
 	if !last.Deployed {
 		return last, nil
 	}

@@ -172,10 +172,7 @@ func (e Exporter) poll(
 func (e Exporter) taskMetrics(ctx context.Context, node string) (metrics []prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	records, err := e.RabbitMQ.Tasks(ctx, node)
-	if err != nil {
-		return nil // Omit the metrics rather than report zero.
-	}
+	records, _ := e.RabbitMQ.Tasks(ctx, node) // Omit the metrics that cannot be read, rather than report zero.
 	for task, record := range records {
 		if !record.Began.IsZero() {
 			metrics = append(metrics, taskStarted(record.Began.Unix(), string(task)))

@@ -214,6 +214,22 @@ func TestUnreadableLostReplicasAreAnError(t *testing.T) {
 	assert.ErrorContains(t, err, "warren_lost_replicas.0.rabbit@rabbit2")
 }
 
+func TestAnUnreadableTaskIsAnErrorThatHidesNoOtherTask(t *testing.T) {
+	s := &fakeAPI{
+		password: topology.Secrets{ErlangCookie: cookie}.AgentPassword(),
+		parameters: map[string]json.RawMessage{
+			"warren_task.backup":    json.RawMessage(`{"format": 2}`),
+			"warren_task.renew":     json.RawMessage(`{"due": "2027-01-01T00:00:00Z"}`),
+			"warren_task.receipt.1": json.RawMessage(`{}`),
+		},
+	}
+	client, _ := newTestClient(t, s)
+	records, err := client.Tasks(t.Context(), node)
+	assert.ErrorContains(t, err, "warren_task.backup cannot be read: it has format version 2")
+	assert.Len(t, records, 1)
+	assert.Equal(t, 2027, records[topology.TaskRenew].Due.Year())
+}
+
 func TestIdentity(t *testing.T) {
 	s := &fakeAPI{detailedMetrics: `# TYPE rabbitmq_build_info untyped
 rabbitmq_build_info{rabbitmq_version="4.3.6",erlang_version="29.1.1"} 1

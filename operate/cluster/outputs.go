@@ -183,7 +183,7 @@ func ReadOutputs(path string) (topology.Outputs, error) {
 	if err != nil {
 		return outputs, fmt.Errorf("%s: %w", path, err)
 	}
-	return outputs, nil
+	return outputs, release.Check(outputs.Stack, outputs.Version)
 }
 
 // missingDirectory matches Pulumi's error for a file:// backend whose directory does not exist.

@@ -115,6 +115,13 @@ func TestReadOutputs(t *testing.T) {
 	assert.True(t, errors.Is(err, os.ErrNotExist))
 }
 
+func TestOutputsOfANewerVersionAreRefused(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "outputs.json")
+	require.NoError(t, os.WriteFile(path, []byte(`{"nodes": [{}], "warrenVersion": "99.0.0"}`), 0o600))
+	_, err := ReadOutputs(path)
+	assert.ErrorContains(t, err, "install 99.0.0 or later")
+}
+
 func TestOutputsWithoutNodesMeanNotUp(t *testing.T) {
 	_, err := DecodeOutputs(strings.NewReader("{}"))
 	assert.ErrorIs(t, err, ErrNotUp)

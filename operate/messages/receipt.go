@@ -29,6 +29,7 @@ type Receipt struct {
 
 // receiptRecord is the stored form of a receipt.
 type receiptRecord struct {
+	Format topology.FormatV1 `json:"format"`
 	// Done contains the positions of the messages that have been added to a queue.
 	Done positions `json:"done"`
 	// Queues lists the queues that have received messages, by name. Besides the destination, these are the

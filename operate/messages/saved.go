@@ -12,11 +12,13 @@ import (
 	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
+	"warren/topology"
 )
 
 // Saved is a message in a form that can be written as JSON, and added to a queue again. This is a stored
-// format: older files have neither Queue, Exchange, HeaderTypes nor Stored.
+// format: older files have neither Format, Queue, Exchange, HeaderTypes nor Stored.
 type Saved struct {
+	Format topology.FormatV1 `json:"format"`
 	Message
 	// Queue is the queue that the message was taken from.
 	Queue rabbitmq.QueueName `json:"queue,omitzero"`

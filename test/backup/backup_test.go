@@ -54,7 +54,12 @@ type backupFixture struct {
 // newBackupFixture creates a project with `warren init` and deploys its stack. If initFlags are given, they
 // name simulated hosts, and nodes is ignored.
 func newBackupFixture(t *testing.T, nodes int, initFlags ...string) *backupFixture {
-	s := &backupFixture{User: usertest.New(t), archiveDir: t.TempDir(), parent: t}
+	return deployBackupFixture(t, usertest.New(t), nodes, initFlags...)
+}
+
+// deployBackupFixture is newBackupFixture for an existing user.
+func deployBackupFixture(t *testing.T, u *usertest.User, nodes int, initFlags ...string) *backupFixture {
+	s := &backupFixture{User: u, archiveDir: t.TempDir(), parent: t}
 	s.Run(slices.Concat([]string{"warren", "init", s.Stack, "--image", topology.LocalImage, "--haproxy-image",
 		topology.LocalHAProxyImage}, initFlags)...)
 	s.Edit(s.stackFile(), "  warren:protect: true", "  warren:protect: false")

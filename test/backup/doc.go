@@ -1,3 +1,3 @@
-// Package backup tests, on real clusters, the commands that save, restore and move a stack's messages and
-// its state.
+// Package backup tests, on real clusters, the commands that save, restore, move and upgrade a stack
+// with its messages and its state.
 package backup

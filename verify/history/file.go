@@ -12,10 +12,13 @@ import (
 	"strings"
 
 	"warren/internal/atomicfile"
+	"warren/topology"
 )
 
 // line is one line of a saved history. Exactly one of its pointer fields is set.
 type line struct {
+	// Format is set only on the first line.
+	Format *topology.FormatV1 `json:"format,omitempty"`
 	// Records is the number of lines that follow the first line, and is set only on the first line. It is
 	// missing in files that early versions of Warren wrote.
 	Records int `json:"records,omitempty"`
@@ -36,7 +39,8 @@ func (h History) Write(w io.Writer) error {
 	encoder := json.NewEncoder(buffered)
 	encoder.SetEscapeHTML(false)
 
-	if err := encoder.Encode(line{Records: h.recordCount(), History: &h}); err != nil {
+	first := line{Format: &topology.FormatV1{}, Records: h.recordCount(), History: &h}
+	if err := encoder.Encode(first); err != nil {
 		return err
 	}
 	for i := range h.Faults {

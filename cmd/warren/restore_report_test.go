@@ -42,12 +42,12 @@ func TestReportListsEveryQueueThatWasNotRestoredInFull(t *testing.T) {
 
 // A busy queue can have another length in the archive than it had when the manifest was written.
 func TestTheTotalOfAReportMatchesItsTable(t *testing.T) {
-	queue := func(name string, messages int) backup.Queue {
-		return backup.Queue{QueueID: plan.QueueID{VHost: "/", Name: name}, Type: plan.Quorum, Messages: messages}
+	queue := func(name string, messages int) archive.Queue {
+		return archive.Queue{QueueID: plan.QueueID{VHost: "/", Name: name}, Type: plan.Quorum, Messages: messages}
 	}
-	report := backup.Report{
-		Manifest: backup.Manifest{Queues: []backup.Queue{queue("busy", 1000), queue("idle", 335)}},
-		Counts: []backup.Count{
+	report := restore.Report{
+		Manifest: archive.Manifest{Queues: []archive.Queue{queue("busy", 1000), queue("idle", 335)}},
+		Counts: []restore.Count{
 			{Queue: queue("busy", 1000), Saved: 1048, Restored: 1048},
 			{Queue: queue("idle", 335), Saved: 335, Restored: 335},
 		},

@@ -19,9 +19,9 @@ func TestExamplesInTheDocumentationAreValid(t *testing.T) {
 	require.NotEmpty(t, blocks)
 	target := targetOfSeries(4, 3)
 	// The examples rely on this queue from `warren init`.
-	existing := definitions.Source{Name: "app.yaml", Text: []byte("queues: [{name: dead-letters, type: quorum}]")}
+	initial := definitions.Source{Name: "app.yaml", Text: []byte("queues: [{name: dead-letters, type: quorum}]")}
 	for _, block := range blocks {
-		app, err := definitions.Parse(target, existing, definitions.Source{Name: "application.md", Text: block[1]})
+		app, err := definitions.Parse(target, initial, definitions.Source{Name: "application.md", Text: block[1]})
 		require.NoError(t, err)
 		assert.Empty(t, app.Warnings(target.Series, app.Items))
 	}

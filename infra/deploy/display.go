@@ -42,8 +42,8 @@ type display struct {
 	hasFailed  bool
 	// hasBegun is true once Pulumi has begun to change a resource, and hasChanges is Pulumi's final verdict.
 	hasBegun, hasChanges bool
-	// lastStatus is the most recent line of progress, and lastOutput is the time of the most recent output.
-	lastStatus string
+	// statuses contains the lines of progress so far, and lastOutput is the time of the most recent output.
+	statuses   []string
 	lastOutput time.Time
 }
 
@@ -204,10 +204,10 @@ func (d *display) warn(text string) {
 	}
 }
 
-// showStatus prints a line of progress, unless it is the same as the previous one.
+// showStatus prints a line of progress, unless it has been printed before. Jobs repeat what they wait for.
 func (d *display) showStatus(text string) {
-	if text != "" && text != d.lastStatus {
-		d.lastStatus = text
+	if text != "" && !slices.Contains(d.statuses, text) {
+		d.statuses = append(d.statuses, text)
 		d.printLine(d.stack.opts.Stderr, text)
 	}
 }

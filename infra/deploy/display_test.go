@@ -79,7 +79,8 @@ var (
 		diagnosticLine("info", urnPrefix+pulumistate.StashType+"::"+topology.ApplicationResource,
 			"1 change:\n+ queue orders") +
 		stepLines("rabbit1", topology.RoleNode, "create-replacement", "replace") +
-		statusLine("Waiting.") + statusLine("Waiting.") + diagnosticLine("warning", "", "rabbit1 was \x1b killed") +
+		statusLine("Waiting.") + statusLine("Testing.") + statusLine("Waiting.") +
+		diagnosticLine("warning", "", "rabbit1 was \x1b killed") +
 		stepLines("rabbit1-join", topology.RoleJoinJob, "create-replacement", "replace") +
 		stepLines("haproxy", topology.RoleLoadBalancer, "same") +
 		stepLines("rabbit1", topology.RoleNode, "delete-replaced") +
@@ -100,6 +101,7 @@ Warnings:
 
 Restarting rabbit1. Its clients will have to reconnect.
 Waiting.
+Testing.
 warning: rabbit1 was \\x1b killed
 Applied the changes to stack dev in \d+s.
 

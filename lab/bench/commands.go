@@ -153,7 +153,7 @@ func commands(o Options) Benchmark {
 	usual, large := commandSizes(o.Scale)
 	benchmark := Benchmark{
 		Name: "commands",
-		Description: fmt.Sprintf("Each command of the warren program and its plain alternative take turns on a new "+
+		Description: fmt.Sprintf("Each warren command and its plain alternative take turns on a new "+
 			"three-node cluster, at two sizes. Every %d items are 16 quorum queues, 8 classic queues, 8 exchanges, "+
 			"64 bindings, 2 policies, a user and a permission. Messages have %d bytes. Names with an underscore are "+
 			"commands of RabbitMQ's tools. The peak memory is that of warren and its child processes.",

@@ -49,7 +49,8 @@ func eventsPolicy(team string, version int) object {
 func teamPermission(team string, version int) object {
 	own := "^" + team + `\.`
 	return object{
-		"vhost": "/", "user": team, "configure": own, "write": own, "read": fmt.Sprintf("%s|^feed-%d$", own, version),
+		"vhost": "/", "user": team, "configure": own, "write": own,
+		"read": fmt.Sprintf("%s|^feed-%d$", own, version),
 	}
 }
 
@@ -141,7 +142,7 @@ func (w *workbench) checkItems(ctx context.Context) error {
 			return fmt.Errorf("the cluster has %d %s instead of %d", len(items), section, len(wanted))
 		}
 	}
-	return waitRecovered(ctx, w.cluster)
+	return nil
 }
 
 // declareItems declares all items in an empty cluster.
@@ -155,7 +156,7 @@ func (w *workbench) declareItems(ctx context.Context) (execution, error) {
 		return declared, err
 	}
 	// The next deployment would otherwise have the stack's outputs to update.
-	return declared, errors.Join(w.checkItems(ctx), w.run(ctx, "up"))
+	return declared, errors.Join(w.checkItems(ctx), waitRecovered(ctx, w.cluster), w.run(ctx, "up"))
 }
 
 // importItems is the plain alternative to declareItems.

@@ -46,7 +46,8 @@ func (l lane) dead() laneQueue {
 
 func (l lane) deadLettering(suffix, queueType string) laneQueue {
 	return laneQueue{string(l) + suffix, amqp.Table{
-		topology.QueueTypeArgument: queueType, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": l.dead().name,
+		topology.QueueTypeArgument: queueType,
+		"x-dead-letter-exchange":   "", "x-dead-letter-routing-key": l.dead().name,
 	}}
 }
 
@@ -58,8 +59,15 @@ func (q laneQueue) declare(channel *amqp.Channel) (int, error) {
 
 // onChannel calls work with a channel through the load balancer, which is also what Warren's clients use.
 func (w *workbench) onChannel(ctx context.Context, work func(*amqp.Channel) error) error {
+	outputs := w.cluster.Outputs()
+	uri, err := amqp.ParseURI(outputs.AMQPURL)
+	if err != nil {
+		return err
+	}
+	// The outputs predate the teams' users, which replace the default user in the URL.
+	uri.Username, uri.Password = outputs.Username, outputs.Password
 	return wait.WithTimeout(ctx, stallTimeout, func(ctx context.Context) error {
-		return withChannel(ctx, w.cluster.Outputs().AMQPURL, work)
+		return withChannel(ctx, uri.String(), work)
 	})
 }
 
@@ -167,7 +175,8 @@ func (w *workbench) moveQueue(ctx context.Context) (timing, error) {
 	from, to := warrenLane.old(), warrenLane.work()
 	// The change is the delivery limit, which only a quorum queue has.
 	warren := w.warrenSide(ctx, "move-queue", from.name, to.name, "--type", "quorum", "--accept-changes")
-	return compare(thenCheck(w.hasMoved(ctx, from, to), warren), w.shovel(ctx, plainLane.old(), plainLane.work()))
+	return compare(thenCheck(w.hasMoved(ctx, from, to), warren),
+		w.shovel(ctx, plainLane.old(), plainLane.work()))
 }
 
 // fillDeadLetters rejects a full work queue into the dead-letter queue, unless that is full already.

@@ -83,8 +83,10 @@ func (w *workbench) compareAll(ctx context.Context) error {
 	if up.plain, err = timed(func() error { return startByHand(ctx, w.docker, copies) }); err != nil {
 		return err
 	}
-	if err := waitRecovered(ctx, w.cluster); err != nil {
-		return err
+	for _, node := range w.cluster.Nodes() {
+		if err := w.cluster.AwaitServing(ctx, node); err != nil {
+			return err
+		}
 	}
 	w.record(upComparison, up)
 	if declare.plain, err = w.importItems(ctx); err != nil {
@@ -127,8 +129,8 @@ func (w *workbench) deployNewCluster(ctx context.Context) (execution, error) {
 	return up, waitRecovered(ctx, w.cluster)
 }
 
-// compareOnCluster measures the selected comparisons whose sides share the running cluster. It continues after
-// a comparison has failed, unless that has left the cluster unhealthy.
+// compareOnCluster measures the selected comparisons whose sides share the running cluster. It continues
+// after a comparison has failed, unless that has left the cluster unhealthy.
 func (w *workbench) compareOnCluster(ctx context.Context) error {
 	for _, c := range comparisons() {
 		if c.name == stopCommand && w.size.isLarge { // This is the first command that restarts an agent.

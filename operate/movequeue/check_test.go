@@ -201,5 +201,6 @@ func TestATransferOnlyCountsAsQuietIfAnArrivalWouldShow(t *testing.T) {
 	assert.True(t, keepsArrivals(messages.Queue{Ready: 5}, 5))
 	assert.False(t, keepsArrivals(messages.Queue{Ready: 5}, 6), "the transfer has moved an arrival")
 	assert.False(t, keepsArrivals(messages.Queue{Ready: 5, Consumers: 1}, 5), "a consumer may have taken it")
-	assert.False(t, keepsArrivals(messages.Queue{Ready: 5, MessageTTL: new(time.Second)}, 5), "it may have expired")
+	withTTL := messages.Queue{Ready: 5, MessageTTL: new(time.Second)}
+	assert.False(t, keepsArrivals(withTTL, 5), "it may have expired")
 }

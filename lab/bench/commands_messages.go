@@ -59,15 +59,8 @@ func (q laneQueue) declare(channel *amqp.Channel) (int, error) {
 
 // onChannel calls work with a channel through the load balancer, which is also what Warren's clients use.
 func (w *workbench) onChannel(ctx context.Context, work func(*amqp.Channel) error) error {
-	outputs := w.cluster.Outputs()
-	uri, err := amqp.ParseURI(outputs.AMQPURL)
-	if err != nil {
-		return err
-	}
-	// The outputs predate the teams' users, which replace the default user in the URL.
-	uri.Username, uri.Password = outputs.Username, outputs.Password
 	return wait.WithTimeout(ctx, stallTimeout, func(ctx context.Context) error {
-		return withChannel(ctx, uri.String(), work)
+		return withChannel(ctx, w.cluster.Outputs().AMQPURL, work)
 	})
 }
 

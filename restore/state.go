@@ -101,7 +101,7 @@ func stateToRestoreInto(
 	}
 	if isSameCluster && last.Deployed {
 		for _, o := range objects {
-			if o.ResourceType == pulumistate.NetworkType && st.HasOtherNetwork(o.Host.Name, o.Name, o.Id) {
+			if o.ResourceType == pulumistate.NetworkType && st.HasOtherNetwork(o.Host.Name, o.Name, o.ID) {
 				return nil, fmt.Errorf("the state of stack %s in %s was not changed, because it describes another "+
 					"copy of the cluster, or is older than the network %s. Only if no other copy exists, %s",
 					s.Name(), s.Backend(), o.Name, discard)

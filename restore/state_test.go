@@ -29,7 +29,7 @@ func TestAStateWithAnotherNetworkIsNotReportedAsRestored(t *testing.T) {
 		`"resources": [{"type": "`+pulumistate.NetworkType+`", "id": "old", "inputs": {"name": "warren-dev"}},`, 1))
 	s := openDev(t, p)
 	restore := func(id string) error {
-		network := pulumistate.DockerObject{ResourceType: pulumistate.NetworkType, Name: "warren-dev", Id: id}
+		network := pulumistate.DockerObject{ResourceType: pulumistate.NetworkType, Name: "warren-dev", ID: id}
 		_, err := stateToRestoreInto(t.Context(), s, stateOf(t, s), nil, []pulumistate.DockerObject{network})
 		return err
 	}

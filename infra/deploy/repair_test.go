@@ -76,7 +76,7 @@ func (e *fakeEngine) client(t *testing.T) *engine.Client {
 			var matches []map[string]any
 			for name, id := range ids {
 				if filters["name"][name] {
-					matches = append(matches, map[string]any{"Id": id, "State": e.state, "Status": e.status,
+					matches = append(matches, map[string]any{"ID": id, "State": e.state, "Status": e.status,
 						"Labels": map[string]string{"warren.owner": e.owner, "warren.role": "node"}})
 				}
 			}

@@ -69,11 +69,11 @@ func (st State) Adopt(objects []DockerObject) (adopted int, err error) {
 		// An existing entry describes an earlier container with the same name, which no longer exists.
 		provider := st.ensureProvider(cluster, o.Host)
 		outputs := maps.Clone(o.properties)
-		outputs["id"] = o.Id
+		outputs["id"] = o.ID
 		maps.Copy(outputs, providerOutputs[o.ResourceType])
 		delete(entry, "pendingReplacement")
 		maps.Copy(entry, Object{
-			"custom": true, "id": o.Id, "inputs": o.properties, "outputs": outputs,
+			"custom": true, "id": o.ID, "inputs": o.properties, "outputs": outputs,
 			"provider": provider.Text("urn") + "::" + provider.Text("id"),
 		})
 		hostOf[r.URN()] = o.Host.Name

@@ -16,14 +16,14 @@ import (
 func objectOfNode(resourceType, host, suffix string) DockerObject {
 	name := "warren-dev-rabbit1" + suffix
 	return DockerObject{
-		Host: topology.Host{Name: host}, ResourceType: resourceType, Id: name, Name: name,
+		Host: topology.Host{Name: host}, ResourceType: resourceType, ID: name, Name: name,
 		labels:     map[string]string{topology.LabelRole: topology.RoleNode, topology.LabelNode: "rabbit1"},
 		properties: map[string]any{"volumes": []any{map[string]any{"volumeName": name + "-data"}}},
 	}
 }
 
 func TestAdoptedObjectsAreDeletedAfterTheProtection(t *testing.T) {
-	st := mustParse(t, fakeproject.RefreshedState)
+	st := refreshedState(t)
 	adopted, err := st.Adopt([]DockerObject{
 		objectOfNode(ContainerType, "", ""), objectOfNode(VolumeType, "", "-data"),
 		objectOfNode(VolumeType, "", "-data-copy"),
@@ -44,10 +44,10 @@ func TestAdoptedObjectsAreDeletedAfterTheProtection(t *testing.T) {
 
 func TestAVolumeOnASecondHostIsNotAdopted(t *testing.T) {
 	volumes := []DockerObject{objectOfNode(VolumeType, "h1", "-data"), objectOfNode(VolumeType, "h2", "-data")}
-	_, err := mustParse(t, fakeproject.RefreshedState).Adopt(volumes)
+	_, err := refreshedState(t).Adopt(volumes)
 	require.ErrorContains(t, err, "exists on both host h1 and host h2")
 
-	st := mustParse(t, fakeproject.RefreshedState)
+	st := refreshedState(t)
 	for _, volume := range volumes {
 		_, err := st.Adopt([]DockerObject{volume})
 		require.NoError(t, err)
@@ -62,9 +62,9 @@ func TestThePluginVersionMatchesTheSDK(t *testing.T) {
 	assert.Contains(t, string(text), "pulumi-docker/sdk/v4 v"+dockerPluginVersion+"\n")
 }
 
-func mustParse(t *testing.T, text string) State {
+func refreshedState(t *testing.T) State {
 	t.Helper()
-	st, err := Parse([]byte(text))
+	st, err := Parse([]byte(fakeproject.RefreshedState))
 	require.NoError(t, err)
 	return st
 }

@@ -16,8 +16,8 @@ import (
 // DockerObject is a container, volume or network on an engine.
 type DockerObject struct {
 	Host topology.Host
-	// ResourceType and id are the type and the ID that the object has in a state. name is its name in Docker.
-	ResourceType, Id, Name string
+	// ResourceType and ID are the type and the ID that the object has in a state. Name is its name in Docker.
+	ResourceType, ID, Name string
 	labels                 map[string]string
 	// properties describes the object as the Docker provider does.
 	properties map[string]any

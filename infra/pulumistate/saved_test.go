@@ -6,12 +6,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/test/fakeproject"
 	"warren/topology"
 )
 
 func TestAnOldBackupDoesNotPinAnOldImage(t *testing.T) {
-	saved := mustParse(t, fakeproject.RefreshedState)
+	saved := refreshedState(t)
 	saved.OfType(StashType)[1].Object("outputs")["output"] = "sha256:old"
 	running := func(image string) []DockerObject {
 		return []DockerObject{{properties: map[string]any{"image": image}}}
@@ -21,7 +20,7 @@ func TestAnOldBackupDoesNotPinAnOldImage(t *testing.T) {
 }
 
 func TestAnArchiveDoesNotChooseTheEngines(t *testing.T) {
-	saved := mustParse(t, fakeproject.RefreshedState)
+	saved := refreshedState(t)
 	saved.Outputs()[0]["hosts"] = []topology.Host{{Name: "h1", SSHOptions: []string{"-oProxyCommand=x"}}}
 	saved.Relocate(nil, []DockerObject{objectOfNode(VolumeType, "", "-data")})
 	assert.Empty(t, saved.LastDeployment().Hosts)

@@ -19,7 +19,8 @@ import (
 // These are the Pulumi resource types that Warren looks for in a state.
 const (
 	StackType = "pulumi:pulumi:Stack"
-	// StashType is the type of a resource that only stores a value in the state, such as the stack's owner or secrets.
+	// StashType is the type of a resource that only stores a value in the state, such as the stack's owner or
+	// secrets.
 	StashType     = "pulumi:index:Stash"
 	ProviderType  = "pulumi:providers:docker"
 	ContainerType = "docker:index/container:Container"

@@ -12,11 +12,10 @@ import (
 
 // queueOn returns the named queue as it is stored on one node. The queue's Raft log on that node ends at
 // the given term and index.
-func queueOn(name, node string, term, index int64, messages int) archive.Queue {
+func queueOn(name, node string, term, index int64) archive.Queue {
 	return archive.Queue{
 		QueueID: plan.QueueID{VHost: "/", Name: name}, Node: node,
 		Position: archive.Position{Term: term, Index: index},
-		Messages: messages,
 	}
 }
 
@@ -33,23 +32,23 @@ func TestRecoveryChoosesTheMostUpToDateReplica(t *testing.T) {
 	base, queues, omissions := chooseReplicas(map[string]sandbox.Survey{
 		// A Position is the term and the index at which a Raft log ends.
 		"a": {Metadata: archive.Position{Term: 3, Index: 90}, Queues: []sandbox.Replica{
-			heldReplica(queueOn("longer", "a", 2, 50, 0), "a", "b", "c"),
-			heldReplica(queueOn("newer", "a", 2, 99, 0), "a", "b", "c"),
-			heldReplica(queueOn("alone", "a", 1, 5, 0), "a", "c", "d"),
-			heldReplica(queueOn("moved", "a", 1, 5, 0), "a", "c", "d"),
+			heldReplica(queueOn("longer", "a", 2, 50), "a", "b", "c"),
+			heldReplica(queueOn("newer", "a", 2, 99), "a", "b", "c"),
+			heldReplica(queueOn("alone", "a", 1, 5), "a", "c", "d"),
+			heldReplica(queueOn("moved", "a", 1, 5), "a", "c", "d"),
 		}},
 		"b": {Metadata: archive.Position{Term: 4, Index: 80}, Queues: []sandbox.Replica{
-			heldReplica(queueOn("longer", "b", 2, 40, 0), "a", "b", "c"),
-			heldReplica(queueOn("newer", "b", 3, 60, 0), "a", "b", "c"),
+			heldReplica(queueOn("longer", "b", 2, 40), "a", "b", "c"),
+			heldReplica(queueOn("newer", "b", 3, 60), "a", "b", "c"),
 			// Node b has no replica of these two queues. It only knows their members from its metadata.
-			{Queue: queueOn("alone", "b", 0, 0, 0), Members: []string{"a", "c", "d"}},
-			{Queue: queueOn("moved", "b", 0, 0, 0), Members: []string{"c", "d", "e"}},
+			{Queue: queueOn("alone", "b", 0, 0), Members: []string{"a", "c", "d"}},
+			{Queue: queueOn("moved", "b", 0, 0), Members: []string{"c", "d", "e"}},
 		}},
 	})
 	// The base is the node whose metadata (users, queues and policies) the restore keeps.
 	assert.Equal(t, "b", base)
 	assert.Equal(t, []archive.Queue{
-		queueOn("alone", "a", 1, 5, 0), queueOn("longer", "a", 2, 50, 0), queueOn("newer", "b", 3, 60, 0),
+		queueOn("alone", "a", 1, 5), queueOn("longer", "a", 2, 50), queueOn("newer", "b", 3, 60),
 	}, queues)
 	// omissions contains the warnings about what the recovery cannot save: all of "moved", and any messages of
 	// "alone" that had not reached a.

@@ -231,9 +231,9 @@ func (d *display) finish(ctx context.Context, runErr error) error {
 			d.printLine(s.opts.Stdout, fmt.Sprintf("Nothing had to change in stack %s.\n", s.name))
 		}
 		return nil
-	case ctx.Err() != nil && reason != "":
+	case ctx.Err() != nil && reason != "" && !verdict.MatchString(reason):
 		return errors.Join(errors.New(reason), runErr)
-	case reason == "" || errors.Is(runErr, project.ErrPassphrase):
+	case ctx.Err() != nil || reason == "" || errors.Is(runErr, project.ErrPassphrase):
 		return runErr
 	case d.hasBegun:
 		return fmt.Errorf("the deployment of stack %s failed:\n%s", s.name, reason)

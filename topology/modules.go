@@ -24,7 +24,7 @@ const (
 	// ModuleChannelReserve keeps some of a node's channels for connections that have few. Its argument is
 	// [Cluster.ChannelMax].
 	ModuleChannelReserve = "channel_reserve"
-	// ModuleBurstGuard lets a memory alarm stop publishers in time. Its argument is [Cluster.FlowControl].
+	// ModuleBurstGuard lets a memory alarm stop publishers in time. Its argument is [Cluster.TransitMemory].
 	ModuleBurstGuard = "burst_guard"
 	// ModuleConsumeGuard keeps the Go client from subscribing to a queue without a majority. It takes no
 	// argument.

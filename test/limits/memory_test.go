@@ -43,6 +43,9 @@ func TestOrdinaryClientsKillNoNode(t *testing.T) {
 		{"a burst after an alarm", "classic", burstAfterAlarm(450, 4<<10)},
 		{"a burst after an alarm", "quorum", burstAfterAlarm(450, 4<<10)},
 		{"a burst of larger messages", "classic", burstAfterAlarm(30, 100_000)},
+		{"a burst of larger messages", "quorum", burstAfterAlarm(30, 100_000)},
+		{"a burst of large messages", "classic", burstAfterAlarm(3, 1_000_000)},
+		{"a burst of large messages", "quorum", burstAfterAlarm(3, 1_000_000)},
 		{"as many connections as a node admits", "classic", openAllConnections},
 	} {
 		t.Run(tc.name+"/"+tc.queueType, func(t *testing.T) {
@@ -98,7 +101,7 @@ func consumeBacklog(messages, size int) load {
 }
 
 // burstAfterAlarm lets 500 clients of the load balancer publish without confirms until an alarm has stalled
-// them, and then ends the alarm.
+// them. It then ends the alarm, and waits until the queue has all their messages.
 func burstAfterAlarm(messagesEach, size int) load {
 	return func(t *testing.T, c *cluster.Cluster, queue string) {
 		const publishers = 500
@@ -118,8 +121,22 @@ func burstAfterAlarm(messagesEach, size int) load {
 		assertWithinBudget(t, c)
 
 		eval(t, c, first, "vm_memory_monitor:set_vm_memory_high_watermark(0.6).")
-		require.NoError(t, wait.Sleep(t.Context(), 2*settleTime))
+		awaitMessages(t, c, queue, publishers*messagesEach)
 	}
+}
+
+func awaitMessages(t *testing.T, c *cluster.Cluster, queue string, want int) {
+	t.Helper()
+	observer := connect(t, c.Outputs().AsAdministrator().AMQPURLs[0], 1)
+	require.NoError(t, wait.Within(t.Context(), 5*time.Minute, time.Second, "the burst to reach its queue",
+		func(context.Context) error {
+			state, err := observer.channel.QueueDeclarePassive(queue, true, false, false, false, nil)
+			require.NoError(t, err)
+			if state.Messages != want {
+				return fmt.Errorf("the queue has %d of %d messages", state.Messages, want)
+			}
+			return nil
+		}))
 }
 
 func openAllConnections(t *testing.T, c *cluster.Cluster, _ string) {

@@ -75,7 +75,7 @@ func TestNodesDoNotStartModulesThatFailedTheSelfTest(t *testing.T) {
 		"node_pulse": 15700, "prompt_election": null, "channel_reserve": 13341, "default_limit": null,
 		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"], "quick_shutdown": null,
 		"consume_guard": null, "letter_tracker": null, "temp_queues": true,
-		"burst_guard": {"highCredit": 400, "lowCredit": 41, "manyChannels": 52, "portion": 20}}`,
+		"burst_guard": 71582788}`,
 		render.ErlangModules(cluster, selfTest))
 	selfTest.Fail(topology.FeaturePromptElection, "a function is missing")
 	selfTest.Fail(topology.FeatureQuickShutdown, "a function is missing")

@@ -105,9 +105,9 @@ func TestSummaryIsShownAsASum(t *testing.T) {
 }
 
 func TestProduceSuggestsAnotherVHostOnlyIfNoMessageFoundItsWay(t *testing.T) {
-	failure := errors.New("not confirmed")
+	err := errors.New("not confirmed")
 	advise := func(p produceFlags, stats clients.ProducerStats) string {
-		return p.withVHostHint(failure, &traffic.Summary{ProducerStats: stats}).Error()
+		return p.withVHostHint(err, &traffic.Summary{ProducerStats: stats}).Error()
 	}
 	require.Equal(t, "not confirmed. If the queue is in another virtual host than /, name it with --vhost",
 		advise(produceFlags{}, clients.ProducerStats{Returned: 3}))

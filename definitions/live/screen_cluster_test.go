@@ -69,8 +69,8 @@ func TestScreeningAgreesWithATemporaryNode(t *testing.T) {
 	require.NoError(t, validator.Validate(t.Context(), ordinary.Items, ordinary))
 
 	_, invalid := readAndParse(t, c, invalidItems)
-	rejections := validator.Validate(t.Context(), invalid.Items, invalid)
-	require.ErrorContains(t, rejections, "13 mistakes")
-	require.ErrorContains(t, rejections, "app.yaml:11: queue expires in vhost screened is rejected by RabbitMQ")
-	assert.EqualError(t, state.Validate(t.Context(), validator, invalid.Items, invalid), rejections.Error())
+	rejectionErr := validator.Validate(t.Context(), invalid.Items, invalid)
+	require.ErrorContains(t, rejectionErr, "13 mistakes")
+	require.ErrorContains(t, rejectionErr, "app.yaml:11: queue expires in vhost screened is rejected by RabbitMQ")
+	assert.EqualError(t, state.Validate(t.Context(), validator, invalid.Items, invalid), rejectionErr.Error())
 }

@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -237,9 +236,11 @@ func (d *display) finish(ctx context.Context, runErr error) error {
 		return runErr
 	case d.hasBegun:
 		return fmt.Errorf("the deployment of stack %s failed:\n%s", s.name, reason)
-	default:
-		return cmp.Or(project.PassphraseError(s.name, reason), s.refusal(reason))
 	}
+	if err := project.PassphraseError(s.name, reason); err != nil {
+		return err
+	}
+	return s.refusal(reason)
 }
 
 // lineWriter calls handle for each line that is written to it, without its line break.

@@ -74,7 +74,7 @@ func TestDisruptingAProtectedStackNeedsYesWithoutATerminal(t *testing.T) {
 }
 
 func TestAProtectedStackShowsItsChangesBeforeItAsks(t *testing.T) {
-	for _, answer := range []error{nil, errors.New("declined")} {
+	for _, answerErr := range []error{nil, errors.New("declined")} {
 		p := newProject(t, emptyState)
 		p.Write("Pulumi.dev.yaml", "config: {}")
 		p.FakePulumi(`[[ $* != "preview "* ]] || { echo '["+ queue orders"]' >"$WARREN_CHANGES"
@@ -85,11 +85,11 @@ func TestAProtectedStackShowsItsChangesBeforeItAsks(t *testing.T) {
 		s, output = p.openWith("dev", Options{Confirm: func(string) error {
 			asked = true
 			assert.Contains(t, output.String(), "Definitions:\n  + queue orders\n")
-			return answer
+			return answerErr
 		}})
-		assert.ErrorIs(t, s.Up(t.Context()), answer)
+		assert.ErrorIs(t, s.Up(t.Context()), answerErr)
 		assert.True(t, asked)
-		assert.Equal(t, answer == nil, strings.Contains(p.Calls(), "pulumi up"))
+		assert.Equal(t, answerErr == nil, strings.Contains(p.Calls(), "pulumi up"))
 		assert.Equal(t, 1, strings.Count(p.Calls(), "pulumi preview"))
 	}
 }

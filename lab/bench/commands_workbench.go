@@ -142,8 +142,8 @@ func (w *workbench) compareOnCluster(ctx context.Context) error {
 			continue
 		}
 		if err := w.measure(ctx, c); err != nil {
-			if unhealthy := waitRecovered(ctx, w.cluster); unhealthy != nil {
-				return fmt.Errorf("%s: %w", c.row(w.size), errors.Join(err, unhealthy))
+			if healthErr := waitRecovered(ctx, w.cluster); healthErr != nil {
+				return fmt.Errorf("%s: %w", c.row(w.size), errors.Join(err, healthErr))
 			}
 			w.bench.recordFailure(c.row(w.size), err)
 		}

@@ -107,7 +107,8 @@ func burstAfterAlarm(messagesEach, size int) load {
 		const publishers = 500
 		first := c.Nodes()[0]
 		eval(t, c, first, "vm_memory_monitor:set_vm_memory_high_watermark({absolute, 1000000}).")
-		url := containerURL(t, c, c.Outputs().LoadBalancer.Container)
+		// amqp091-go gives up a connection on which it cannot write for one and a half heartbeat timeouts.
+		url := containerURL(t, c, c.Outputs().LoadBalancer.Container) + "?heartbeat=60"
 		message := amqp.Publishing{Body: make([]byte, size), DeliveryMode: amqp.Persistent}
 		for range publishers {
 			publisher := connect(t, url, 1)

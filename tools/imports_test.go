@@ -34,7 +34,7 @@ var mayImport = map[string][]string{
 	"operate":          {"topology", "definitions", "definitions/live", "clients"},
 	"restore":          {"topology", "definitions/live", "infra", "operate"},
 	"verify":           {"topology", "clients", "operate", "images"},
-	"lab":              {"topology", "clients", "operate", "verify", "infra"},
+	"lab":              {"definitions", "topology", "clients", "operate", "verify", "infra"},
 	"cmd": {
 		"topology", "definitions", "definitions/live", "clients", "operate", "restore", "verify", "infra",
 	},

@@ -148,12 +148,44 @@ func (c *Cluster) DefaultPrefetch() int {
 	return min(max(fitting, step), quorumQueuePrefetch)
 }
 
-// TransitMemory returns the bytes that a node's publishers may have on their way to a queue, or 0 if the nodes
-// have no memory limit. An alarm cannot stop these messages, and those of three nodes can all be for one queue.
-// Together, they fit into the part of that queue's node that the budget leaves free. See burst_guard.erl.
+// FlowControl limits the messages that one publisher has on their way to a queue, which an alarm cannot stop.
+// See burst_guard.erl.
+type FlowControl struct {
+	// HighCredit is the limit while the cluster has up to ManyChannels channels, and LowCredit beyond that.
+	HighCredit   int `json:"highCredit"`
+	LowCredit    int `json:"lowCredit"`
+	ManyChannels int `json:"manyChannels"`
+	// Portion is the amount by which the credit is renewed. It must not exceed any node's credit, so it is the
+	// same for every memory limit.
+	Portion int `json:"portion"`
+}
+
+// FlowControl returns limits with which 500 publishers of 4 KiB messages fit into the part of the memory that
+// the budget leaves free.
+func (c *Cluster) FlowControl() FlowControl {
+	const (
+		highCredit = 400 // This is RabbitMQ's default.
+		portion    = 20
+		publishers = 500
+		// Each unit of credit allows a message on the way to a channel, and another on the way to a queue.
+		memoryPerCredit = 10 << 10
+	)
+	f := FlowControl{HighCredit: highCredit, LowCredit: highCredit, Portion: portion}
+	if c.MemoryLimit.Bytes() > 0 {
+		totalCredit := int(c.freeMemory() / memoryPerCredit)
+		f.LowCredit = min(max(totalCredit/publishers, 2*portion), highCredit)
+		f.ManyChannels = totalCredit / highCredit
+	}
+	return f
+}
+
+// TransitMemory returns the bytes of large messages that a node's publishers may have on their way to a queue,
+// or 0 if the nodes have no memory limit. An alarm cannot stop these messages, and those of three nodes can all
+// be for one queue. Together, they fit into the part of that queue's node that the budget leaves free, even
+// while it holds a second copy. See transit_guard.erl.
 func (c *Cluster) TransitMemory() int {
-	const nodes = 3
-	return int(c.freeMemory() / nodes)
+	const nodes, copies = 3, 2
+	return int(c.freeMemory() / (nodes * copies))
 }
 
 // minBalancerMemory is the least memory that a host must have for HAProxy, in bytes.

@@ -24,8 +24,11 @@ const (
 	// ModuleChannelReserve keeps some of a node's channels for connections that have few. Its argument is
 	// [Cluster.ChannelMax].
 	ModuleChannelReserve = "channel_reserve"
-	// ModuleBurstGuard lets a memory alarm stop publishers in time. Its argument is [Cluster.TransitMemory].
+	// ModuleBurstGuard lets a memory alarm stop publishers in time. Its argument is [Cluster.FlowControl].
 	ModuleBurstGuard = "burst_guard"
+	// ModuleTransitGuard limits the bytes of large messages on their way to a queue. Its argument is
+	// [Cluster.TransitMemory].
+	ModuleTransitGuard = "transit_guard"
 	// ModuleConsumeGuard keeps the Go client from subscribing to a queue without a majority. It takes no
 	// argument.
 	ModuleConsumeGuard = "consume_guard"

@@ -38,6 +38,8 @@ const (
 	FeatureChannelReserve Feature = "channel reserve"
 	// FeatureBurstGuard lets a memory alarm stop publishers before they have filled a node.
 	FeatureBurstGuard Feature = "burst guard"
+	// FeatureTransitGuard limits the bytes of large messages on their way to a queue.
+	FeatureTransitGuard Feature = "transit guard"
 	// FeatureConsumeGuard keeps the Go client from subscribing to a queue without a majority.
 	FeatureConsumeGuard Feature = "consume guard"
 	// FeatureDefaultLimit keeps quorum queues without a dead-letter exchange from dropping messages that fail.
@@ -64,6 +66,7 @@ var consequences = map[Feature]string{
 	FeatureQuickShutdown:  "stopping all nodes can take a minute",
 	FeatureChannelReserve: "a client that leaks channels can keep other clients from opening channels",
 	FeatureBurstGuard:     "a burst of many publishers can get a node killed",
+	FeatureTransitGuard:   "many publishers of large messages can get a node killed",
 	FeatureConsumeGuard:   "Go consumers that subscribe during an outage use up deliveries",
 	FeatureDefaultLimit: "a quorum queue can drop a message that fails more than 20 times, and any operator " +
 		"policies named " + DefaultLimitPolicy + " are no longer kept in line with yours",

@@ -19,11 +19,13 @@ func AdvancedConfig(c *topology.Cluster, node topology.Node) string {
 		NodeName string
 		// DefaultPrefetch is [topology.Cluster.DefaultPrefetch].
 		DefaultPrefetch int
+		topology.FlowControl
 		// Custom contains all of the operator's settings, by Erlang application. CustomOnly contains the subset
 		// for applications that Warren does not configure itself.
 		Custom, CustomOnly map[string]string
 	}{
-		detectionOf(c), node.NodeName(), c.DefaultPrefetch(), c.AdvancedConfig, customOnlySettings(c),
+		detectionOf(c), node.NodeName(), c.DefaultPrefetch(), c.FlowControl(), c.AdvancedConfig,
+		customOnlySettings(c),
 	})
 }
 
@@ -100,8 +102,11 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	if c.ChannelMax() > 0 && selfTest.Check(topology.FeatureChannelReserve) == nil {
 		modules[topology.ModuleChannelReserve] = c.ChannelMax()
 	}
-	if c.TransitMemory() > 0 && selfTest.Check(topology.FeatureBurstGuard) == nil {
-		modules[topology.ModuleBurstGuard] = c.TransitMemory()
+	if selfTest.Check(topology.FeatureBurstGuard) == nil {
+		modules[topology.ModuleBurstGuard] = c.FlowControl()
+	}
+	if c.TransitMemory() > 0 && selfTest.Check(topology.FeatureTransitGuard) == nil {
+		modules[topology.ModuleTransitGuard] = c.TransitMemory()
 	}
 	if selfTest.Check(topology.FeatureConsumeGuard) == nil {
 		modules[topology.ModuleConsumeGuard] = nil

@@ -74,13 +74,14 @@ func TestNodesDoNotStartModulesThatFailedTheSelfTest(t *testing.T) {
 		"replica_guard": "/var/lib/rabbitmq/warren-replicas",
 		"node_pulse": 15700, "prompt_election": null, "channel_reserve": 13341, "default_limit": null,
 		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"], "quick_shutdown": null,
-		"consume_guard": null, "letter_tracker": null, "temp_queues": true,
-		"burst_guard": 71582788}`,
+		"consume_guard": null, "letter_tracker": null, "temp_queues": true, "transit_guard": 35791394,
+		"burst_guard": {"highCredit": 400, "lowCredit": 41, "manyChannels": 52, "portion": 20}}`,
 		render.ErlangModules(cluster, selfTest))
 	selfTest.Fail(topology.FeaturePromptElection, "a function is missing")
 	selfTest.Fail(topology.FeatureQuickShutdown, "a function is missing")
 	selfTest.Fail(topology.FeatureChannelReserve, "a function is missing")
 	selfTest.Fail(topology.FeatureBurstGuard, "a function is missing")
+	selfTest.Fail(topology.FeatureTransitGuard, "a function is missing")
 	selfTest.Fail(topology.FeatureConsumeGuard, "a function is missing")
 	selfTest.Fail(topology.FeatureDefaultLimit, "a function is missing")
 	selfTest.Fail(topology.FeatureLetterTracker, "a function is missing")

@@ -56,6 +56,8 @@ var (
 	reserveSource string
 	//go:embed burst_guard.erl
 	burstGuardSource string
+	//go:embed transit_guard.erl
+	transitGuardSource string
 	//go:embed consume_guard.erl
 	consumeGuardSource string
 	//go:embed default_limit.erl
@@ -172,6 +174,7 @@ func residentModules() map[string]module {
 		topology.ModuleQuickShutdown:  {topology.ModuleQuickShutdown, shutdownSource},
 		topology.ModuleChannelReserve: {topology.ModuleChannelReserve, reserveSource},
 		topology.ModuleBurstGuard:     {topology.ModuleBurstGuard, burstGuardSource},
+		topology.ModuleTransitGuard:   {topology.ModuleTransitGuard, transitGuardSource},
 		topology.ModuleConsumeGuard:   {topology.ModuleConsumeGuard, consumeGuardSource},
 		topology.ModuleDefaultLimit:   {topology.ModuleDefaultLimit, defaultLimitSource},
 		topology.ModuleLetterTracker:  {topology.ModuleLetterTracker, letterTrackerSource},

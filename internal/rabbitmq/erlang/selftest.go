@@ -45,6 +45,7 @@ func testedModules() []testedModule {
 		{processModule(), []topology.Feature{topology.FeatureChannelReserve, topology.FeatureConsumeGuard}},
 		{resident[topology.ModuleChannelReserve], []topology.Feature{topology.FeatureChannelReserve}},
 		{resident[topology.ModuleBurstGuard], []topology.Feature{topology.FeatureBurstGuard}},
+		{resident[topology.ModuleTransitGuard], []topology.Feature{topology.FeatureTransitGuard}},
 		{resident[topology.ModuleConsumeGuard], []topology.Feature{topology.FeatureConsumeGuard}},
 		{resident[topology.ModuleDefaultLimit], []topology.Feature{topology.FeatureDefaultLimit}},
 		{resident[topology.ModuleLetterTracker], []topology.Feature{topology.FeatureLetterTracker}},

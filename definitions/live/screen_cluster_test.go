@@ -71,6 +71,7 @@ func TestScreeningAgreesWithATemporaryNode(t *testing.T) {
 	_, invalid := readAndParse(t, c, invalidItems)
 	rejectionErr := validator.Validate(t.Context(), invalid.Items, invalid)
 	require.ErrorContains(t, rejectionErr, "13 mistakes")
-	require.ErrorContains(t, rejectionErr, "app.yaml:11: queue expires in vhost screened is rejected by RabbitMQ")
+	require.ErrorContains(t, rejectionErr,
+		"app.yaml:11: queue expires in vhost screened is rejected by RabbitMQ")
 	assert.EqualError(t, state.Validate(t.Context(), validator, invalid.Items, invalid), rejectionErr.Error())
 }

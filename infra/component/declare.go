@@ -246,7 +246,9 @@ func (h *dockerHost) await(ctx *pulumi.Context, c *docker.Container, g goal) pul
 			return []pulumi.Resource{c}, nil
 		}
 		show := func(text string) { _ = ctx.Log.Info(text, &pulumi.LogArgs{Resource: c, Ephemeral: true}) }
-		err := awaitGoal(h.waitCtx, h.engine, g, func(condition string) { show("Waiting until " + condition + ".") })
+		err := awaitGoal(h.waitCtx, h.engine, g, func(condition string) {
+			show("Waiting until " + condition + ".")
+		})
 		if err != nil {
 			return nil, h.fail(ctx, c, err)
 		}

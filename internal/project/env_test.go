@@ -156,8 +156,9 @@ func TestAPassphraseErrorSaysWhereToGetThePassphrase(t *testing.T) {
 	// A teammate's first command can be one that only reads the stack, and therefore generates no passphrase.
 	err = project.PassphraseError("prod", "error: constructing secrets manager: unable to read "+
 		"PULUMI_CONFIG_PASSPHRASE_FILE: open /home/bob/.warren/passphrase: no such file or directory\n")
-	assert.ErrorContains(t, err, "does not have (open /home/bob/.warren/passphrase: no such file or directory). "+
-		"Get it from whoever deployed the stack")
+	assert.ErrorContains(t, err,
+		"does not have (open /home/bob/.warren/passphrase: no such file or directory). "+
+			"Get it from whoever deployed the stack")
 	assert.NotErrorIs(t, err, project.ErrPassphrase)
 
 	assert.NoError(t, project.PassphraseError("prod", "error: no stack named 'prod' found"))

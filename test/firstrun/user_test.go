@@ -140,8 +140,8 @@ const confirmationPrompt = "Continue? [y/N] "
 var escapeSequences = regexp.MustCompile(`\x1b(\[[0-9;?]*[A-Za-z]|[78]|\][^\x1b]*\x1b\\)|\r`)
 
 // try runs a shell command in a terminal, and returns the terminal's output. It accepts the defaults at the
-// prompts of `warren init`, and replies to a confirmation prompt of Warren or Pulumi with answer, which is "yes" or
-// "no".
+// prompts of `warren init`, and replies to a confirmation prompt of Warren or Pulumi with answer, which is
+// "yes" or "no".
 func (u *user) try(command, answer string) (string, error) {
 	u.t.Helper()
 	ctx, cancel := context.WithTimeout(u.t.Context(), 20*time.Minute)

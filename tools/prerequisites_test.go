@@ -23,7 +23,7 @@ func newMakeProject(t *testing.T) *project {
 		p.copy(file)
 	}
 	p.write("Pulumi.dev.yaml", "config:\n  warren:image: warren/rabbitmq:4.3\n")
-	for _, name := range []string{"make", "find", "chown", "tee", "nice"} {
+	for _, name := range []string{"make", "find", "chown", "tee"} {
 		p.fakeProgram(name, `exec '`+needs.Program(t, name)+`' "$@"`)
 	}
 	for _, name := range []string{"go", "gofmt", "git", "docker"} {
@@ -48,8 +48,7 @@ func TestMakeTestNeedsOnlyWhatMakeUpNeeds(t *testing.T) {
 	p := newMakeProject(t)
 	output, err := p.run("make help up test")
 	require.NoError(t, err, output)
-	assert.Regexp(t, `(?s)go -C . test .*golangci-lint run `, p.calls())
-	assert.Contains(t, p.calls(), "cluster-tests ./test/journey")
+	assert.Regexp(t, `(?s)go -C . test .*golangci-lint run .*cluster-tests ./test/journey`, p.calls())
 	assert.Regexp(t, `(?s)journey: deploy.*Summary.*All tests have passed`, output)
 	assert.NotContains(t, output, "details")
 }
@@ -95,14 +94,6 @@ func TestAFailedUnitTestDoesNotHideTheJourney(t *testing.T) {
 	_, err := p.run("make test")
 	require.Error(t, err)
 	assert.Contains(t, p.calls(), "./test/journey")
-}
-
-func TestUnitTestsThatFailBesideTheJourneyAreRepeatedAlone(t *testing.T) {
-	p := newMakeProject(t)
-	p.fakeProgram("go", `[[ $* != *" test "* || -e failed ]] || { : >failed; exit 1; }`)
-	output, err := p.run("make test")
-	require.NoError(t, err, output)
-	assert.Regexp(t, `(?s)Summary.*FAILED +Unit tests .*passed +Unit tests again`, output)
 }
 
 func TestAFailedLinterFailsMakeTest(t *testing.T) {

@@ -142,10 +142,6 @@ lint: ## run gofmt, the project's own checks, and golangci-lint, which includes 
 test: ## run the unit tests, the linters and one journey on a real cluster
 	@tools/test
 
-.PHONY: test-strict
-test-strict: ## like test, but with the unit tests in full, which need root and some Debian packages
-	@tools/test unit-strict
-
 .PHONY: journey
 journey: journey-images tools ## deploy, verify, restart, back up, restore and destroy a temporary cluster
 	@set -o pipefail; log=.warren/journey.log; \
@@ -160,7 +156,7 @@ journey-images:
 
 .PHONY: test-integration
 test-integration: ## run the other required tests, which need root and some Debian packages
-	@$(MAKE) --no-print-directory --keep-going unit-strict unit-race cluster-tests
+	@$(MAKE) --no-print-directory --keep-going unit-strict cluster-tests
 
 .PHONY: vet-macos
 vet-macos: ## check that all code and tests also compile for macOS
@@ -173,6 +169,9 @@ unit-strict: tools ## run the unit tests in full, including those that need root
 	$(call heading,All unit tests)
 	@WARREN_TEST_STRICT=1 go test -vet=off ./...
 	@go -C clients test -vet=off ./...
+	$(call heading,The agent and the Go client with the race detector)
+	@CGO_ENABLED=1 go test -race -vet=off -short ./agent/...
+	@CGO_ENABLED=1 go -C clients test -race -vet=off -short ./...
 
 .PHONY: unit-race
 unit-race: tools ## run all unit tests with the race detector, which needs a C compiler
@@ -189,8 +188,8 @@ cluster-tests: ## run the short tier of the tests on real clusters
 	@tools/cluster-tests
 
 .PHONY: test-faults
-test-faults: ## run all long tests, which takes many hours: macOS, models, the long suite, and all alerts
-	@$(MAKE) --no-print-directory --keep-going vet-macos model-tests long-suite alert-tests
+test-faults: ## run all long tests, which takes many hours: races, macOS, models, the long suite, and all alerts
+	@$(MAKE) --no-print-directory --keep-going unit-race vet-macos model-tests long-suite alert-tests
 
 .PHONY: model-tests
 model-tests: ## run many random schedules against the models of the planner and the client

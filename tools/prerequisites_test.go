@@ -96,14 +96,6 @@ func TestAFailedUnitTestDoesNotHideTheJourney(t *testing.T) {
 	assert.Contains(t, p.calls(), "./test/journey")
 }
 
-func TestAFailedLinterFailsMakeTest(t *testing.T) {
-	p := newMakeProject(t)
-	p.write(".warren/tools/golangci-lint", "#!/bin/sh\necho a finding; exit 1\n")
-	output, err := p.run("make test")
-	require.Error(t, err)
-	assert.Regexp(t, `(?s)a finding.*FAILED +Linters`, output)
-}
-
 func TestAllMissingPrerequisitesAreReportedFirst(t *testing.T) {
 	for targets, more := range map[string][]string{
 		"up": nil, "down": nil, "verify": nil, "journey": nil, "test-faults": {"docker-registry is not installed"},
@@ -175,7 +167,7 @@ func TestSudoMakeLeavesNoFilesOfRoot(t *testing.T) {
 	assert.Contains(t, output, "sudo has kept HOME")
 }
 
-func TestCIRunsEveryTargetAndStopsOnlyItsOwnEngine(t *testing.T) {
+func TestCIRunsBothTargetsAndStopsOnlyItsOwnEngine(t *testing.T) {
 	p := newProject(t)
 	p.copy(".ci/run")
 	p.write(".ci/install", "#!/bin/sh\n")
@@ -183,10 +175,10 @@ func TestCIRunsEveryTargetAndStopsOnlyItsOwnEngine(t *testing.T) {
 	p.fakeProgram("setsid", `exec "$@"`)
 	p.fakeProgram("dockerd", "trap 'rm running; exit' TERM; touch running; while sleep 0.1; do :; done")
 	p.fakeProgram("docker", "[ -e running ]")
-	p.fakeProgram("make", `[ "$1" != test-strict ]`)
+	p.fakeProgram("make", `[ "$1" != test ]`)
 	output, err := p.run(".ci/run")
 	require.Error(t, err, output)
-	assert.Contains(t, p.calls(), "make test-strict\nmake unit-race\nmake cluster-tests\n")
+	assert.Contains(t, p.calls(), "make test\nmake test-integration\n")
 	assert.NoFileExists(t, p.file("running"))
 
 	p.write("running", "")

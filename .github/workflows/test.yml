@@ -16,17 +16,16 @@ jobs:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
       # images/build pulls the official images when a registry is reachable.
-      - run: sudo .ci/install test-strict
-      - run: sudo -H env "PATH=$PATH" make test-strict
-  cluster-tests:
+      - run: make test
+  test-integration:
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
-      - run: sudo .ci/install cluster-tests
+      - run: sudo .ci/install test-integration
       # The tests that simulate hosts need root, and a skipped test does not count as passed.
-      - run: sudo -H env "PATH=$PATH" make cluster-tests
+      - run: sudo -H env "PATH=$PATH" make test-integration
   race-and-macos:
     runs-on: ubuntu-latest
     timeout-minutes: 120

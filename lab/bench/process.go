@@ -72,7 +72,7 @@ func peakOfTree(pid string) float64 {
 	return total
 }
 
-// peakInStatus returns the peak resident memory in the text of /proc/PID/status in bytes, or 0 if it has none.
+// peakInStatus returns the peak resident memory in the text of /proc/PID/status in bytes, or else 0.
 func peakInStatus(status string) float64 {
 	_, line, _ := strings.Cut(status, "VmHWM:")
 	var kib float64

@@ -118,6 +118,7 @@ const InspectionPath = "/dev/shm/warren-inspection.json"
 
 // Origin identifies the cluster and the RabbitMQ version that wrote a node's data.
 type Origin struct {
+	Format FormatV1 `json:"format"`
 	// ClusterID is RabbitMQ's permanent ID of the cluster, and Version is a full version, such as "4.3.6".
 	ClusterID string `json:"clusterId"`
 	Version   string `json:"version"`

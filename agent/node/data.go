@@ -1,7 +1,6 @@
 package node
 
 import (
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
@@ -9,7 +8,6 @@ import (
 	"syscall"
 	"time"
 
-	"warren/internal/atomicfile"
 	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/topology"
@@ -99,21 +97,15 @@ func isMissing(file string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// origin returns the recorded origin of the data. It returns the zero value if there is no data or no
-// readable record.
+// origin returns the recorded origin of the data, or the zero value if there is no data or no record. The
+// agent does not start with an unreadable record. If the record is damaged later, the running node writes it
+// again.
 func (d nodeData) origin() topology.Origin {
-	text, err := os.ReadFile(d.identityFile())
-	if err != nil {
+	origin, err := readRecord[topology.Origin](d.identityFile())
+	if err != nil || !d.exists() {
 		return topology.Origin{}
 	}
-	var o topology.Origin
-	if err := json.Unmarshal(text, &o); err != nil {
-		return topology.Origin{}
-	}
-	if !d.exists() {
-		return topology.Origin{}
-	}
-	return o
+	return origin
 }
 
 // recordIdentity writes the running node's cluster and version to the identity file, unless they are
@@ -123,11 +115,7 @@ func (d nodeData) recordIdentity(id rabbitmq.Identity) error {
 	if d.origin() == o {
 		return nil
 	}
-	text, err := json.Marshal(o)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(d.identityFile(), text, 0o600)
+	return writeRecord(d.identityFile(), o)
 }
 
 // setAside moves the data to a directory that RabbitMQ does not use, and returns that directory.

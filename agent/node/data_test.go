@@ -56,7 +56,8 @@ func TestOriginIsRecorded(t *testing.T) {
 	require.NoError(t, d.recordIdentity(rabbitmq.Identity{ClusterID: "id-2", Version: "4.3.6"}))
 	assert.Equal(t, "id-2", d.origin().ClusterID)
 	require.NoError(t, os.WriteFile(d.identityFile(), []byte("{"), 0o600))
-	assert.Empty(t, d.origin(), "an unreadable record must be ignored")
+	require.NoError(t, d.recordIdentity(id))
+	assert.Equal(t, "id-1", d.origin().ClusterID, "a running node must replace a damaged record")
 }
 
 func TestDataIsSetAsideWithItsFeatureFlags(t *testing.T) {

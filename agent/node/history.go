@@ -1,20 +1,17 @@
 package node
 
 import (
-	"encoding/json"
-	"errors"
-	"io/fs"
 	"maps"
-	"os"
 	"time"
 
-	"warren/internal/atomicfile"
 	"warren/internal/peer"
+	"warren/topology"
 )
 
 // repairHistory records the repairs of a node. It is stored on the node's volume, so that a restart does not
 // renew the budget. A value is never modified, and can be shared between goroutines.
 type repairHistory struct {
+	Format topology.FormatV1 `json:"format"`
 	// Attempts maps the key of each problem to the times of its recent repairs, oldest first.
 	Attempts map[string][]time.Time `json:"attempts"`
 	// Totals counts all repairs.
@@ -47,29 +44,4 @@ func (h repairHistory) withAttempts(problems []problem, now time.Time) repairHis
 		next.Totals[p.Kind]++
 	}
 	return next
-}
-
-// readRepairHistory reads a history from a file. A missing file is an empty history.
-func readRepairHistory(path string) (repairHistory, error) {
-	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return repairHistory{}, nil
-	}
-	if err != nil {
-		return repairHistory{}, err
-	}
-	var history repairHistory
-	if err := json.Unmarshal(text, &history); err != nil {
-		return repairHistory{}, err
-	}
-	return history, nil
-}
-
-// write writes the history to a file, and syncs it to the disk.
-func (h repairHistory) write(path string) error {
-	text, err := json.Marshal(h)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(path, text, 0o600)
 }

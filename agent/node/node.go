@@ -101,7 +101,7 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 		cookie:        cookie,
 		firstExchange: make(chan struct{}),
 	}
-	a.roster = loadRoster(a.data.rosterFile(), a.data.node)
+	a.roster = newRoster(a.data.rosterFile(), a.data.node)
 	a.tools = rabbitmq.LocalTools{Start: a.reaper.Start, Wait: a.reaper.Wait}
 	a.rabbit = rabbitmq.ForAgent(cookie, a.tools, nil)
 	a.store.setPhase(peer.Preparing, "")
@@ -127,6 +127,9 @@ var errExited = errors.New("RabbitMQ exited unexpectedly")
 func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 	if !isMissing(topology.RestoringPath) {
 		return errRestoring
+	}
+	if err := a.loadRecords(); err != nil {
+		return err
 	}
 	// The files left by a reset do not count as data. If RabbitMQ started on them, it could form a second
 	// cluster or vote with empty replicas.

@@ -67,7 +67,7 @@ func TestTheBudgetSurvivesRestarts(t *testing.T) {
 	start := time.Now()
 	var attempts []int
 	for second := range 3601 {
-		history, err := readRepairHistory(path)
+		history, err := readRecord[repairHistory](path)
 		require.NoError(t, err)
 		now := start.Add(time.Duration(second) * time.Second)
 		problems := []problem{confirmedProblem(peer.VMFrozen)}
@@ -75,7 +75,7 @@ func TestTheBudgetSurvivesRestarts(t *testing.T) {
 		require.Equal(t, second > 75 && second < 3600, plan.Problems[0].Exhausted, second)
 		if len(plan.Due) > 0 {
 			attempts = append(attempts, second)
-			require.NoError(t, history.withAttempts(plan.Due, now).write(path))
+			require.NoError(t, writeRecord(path, history.withAttempts(plan.Due, now)))
 		}
 	}
 	assert.Equal(t, []int{0, 5, 15, 35, 75, 3600}, attempts)

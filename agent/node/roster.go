@@ -1,15 +1,13 @@
 package node
 
 import (
-	"encoding/json"
 	"errors"
 	"maps"
-	"os"
 	"sync"
 	"time"
 
-	"warren/internal/atomicfile"
 	"warren/internal/peer"
+	"warren/topology"
 )
 
 // roster contains the incarnation of a node's data, and the latest incarnations of all nodes that the agent
@@ -27,24 +25,32 @@ type roster struct {
 }
 
 type rosterRecord struct {
+	Format topology.FormatV1 `json:"format"`
 	// Own is the incarnation of the data on this volume, or 0 if it has none yet.
 	Own   int64             `json:"own"`
 	Known peer.Incarnations `json:"known"`
 }
 
-// loadRoster reads the roster of a node. Data without a readable roster, such as a restored volume, has no
-// incarnation yet.
-func loadRoster(path, node string) *roster {
+// newRoster returns the roster of a node, which is empty until it has been loaded.
+func newRoster(path, node string) *roster {
 	r := &roster{path: path, node: node, replaced: make(chan struct{})}
+	r.record.Known = peer.Incarnations{}
 	r.markReplaced = sync.OnceFunc(func() { close(r.replaced) })
-	if text, err := os.ReadFile(path); err != nil || json.Unmarshal(text, &r.record) != nil {
-		r.record = rosterRecord{}
-	}
-	if r.record.Known == nil {
-		r.record.Known = peer.Incarnations{}
-	}
-	r.checkReplaced()
 	return r
+}
+
+// load reads the file. Data without one, such as a restored volume, has no incarnation yet.
+func (r *roster) load() error {
+	stored, err := readRecord[rosterRecord](r.path)
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.record.Own = stored.Own
+	maps.Copy(r.record.Known, stored.Known)
+	r.checkReplaced()
+	return nil
 }
 
 func (r *roster) checkReplaced() {
@@ -112,11 +118,7 @@ func (r *roster) renew(now time.Time) error {
 
 // save writes a record to the file, and then makes it the current record.
 func (r *roster) save(record rosterRecord) error {
-	text, err := json.Marshal(record)
-	if err != nil {
-		return err
-	}
-	if err := atomicfile.Write(r.path, text, 0o600); err != nil {
+	if err := writeRecord(r.path, record); err != nil {
 		return err
 	}
 	r.record, r.unsaved = record, false

@@ -57,7 +57,7 @@ func newSupervisor(a *Agent) *supervisor {
 // loadHistory reads the history. It only gives up on an unreadable file once all attempts in that file must
 // have expired, because a new history renews the budget.
 func (s *supervisor) loadHistory() {
-	s.history, s.historyErr = readRepairHistory(s.data.repairsFile())
+	s.history, s.historyErr = readRecord[repairHistory](s.data.repairsFile())
 	s.store.setRepairs(s.history.Totals)
 	if s.historyErr == nil {
 		return
@@ -225,7 +225,7 @@ func (s *supervisor) peerEvaluator(serving []peer.Node) erlang.Evaluator {
 // recordAttempts adds repairs to the history, the metrics and the log.
 func (s *supervisor) recordAttempts(due []problem) error {
 	history := s.history.withAttempts(due, time.Now())
-	if err := history.write(s.data.repairsFile()); err != nil {
+	if err := writeRecord(s.data.repairsFile(), history); err != nil {
 		return err
 	}
 	s.history = history

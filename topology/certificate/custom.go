@@ -40,8 +40,8 @@ const (
 )
 
 // MaxHAProxyPEMBytes is the maximum combined size of a certificate and its key, in bytes. HAProxy receives
-// a new certificate in a single command, which is limited to 16 KiB (tune.bufsize). The same limit applies
-// to the CA certificate that HAProxy uses to verify the nodes.
+// a new certificate in a single command, which must fit into its buffer (tune.bufsize). The same limit
+// applies to the CA certificate that HAProxy uses to verify the nodes.
 const MaxHAProxyPEMBytes = 15 << 10
 
 // Check returns every problem that would prevent clients from using the certificate: missing or unreadable

@@ -43,11 +43,10 @@ func TestOrdinaryClientsKillNoNode(t *testing.T) {
 		{"a burst after an alarm", "classic", burstAfterAlarm(450, 4<<10)},
 		{"a burst after an alarm", "quorum", burstAfterAlarm(450, 4<<10)},
 		{"a burst of larger messages", "classic", burstAfterAlarm(30, 100_000)},
+		{"a burst of larger messages", "quorum", burstAfterAlarm(30, 100_000)},
 		{"a burst of large messages", "classic", burstAfterAlarm(3, 1_000_000)},
 		{"a burst of large messages", "quorum", burstAfterAlarm(3, 1_000_000)},
 		{"as many connections as a node admits", "classic", openAllConnections},
-		// This case is last, because it can still get a node killed. See docs/known-issues.md.
-		{"a burst of larger messages", "quorum", burstAfterAlarm(30, 100_000)},
 	} {
 		t.Run(tc.name+"/"+tc.queueType, func(t *testing.T) {
 			livetest.WaitHealthy(t, c)

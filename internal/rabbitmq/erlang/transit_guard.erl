@@ -5,7 +5,9 @@
 %% a crowd of publishers can still have gigabytes of large ones on their way to one queue.
 %%
 %% A connection therefore leases room from a gate before it reads a large message, and waits its turn if there is none.
-%% The lease ends when the message has reached the nodes of its queues, where it counts toward an alarm.
+%% The lease ends when the message has reached the nodes of its queues, where it counts toward an alarm, and when its
+%% quorum queues have committed it. A leader would otherwise fill up to the alarm with a backlog, and need still more
+%% memory to replicate it.
 -module(transit_guard).
 
 -export([start/1, self_test/1]).
@@ -18,9 +20,14 @@
 -define(LARGE, 16384).
 %% No lease counts for more than the gate's room divided by this number, so that a few slow clients cannot close it.
 -define(MIN_LEASES, 8).
-%% A lease also ends after this many milliseconds, so that a stuck channel or a silent peer holds up nobody for long.
+%% A lease also ends if its message has not left its channel after LEASE_TIME, or has not arrived COMMIT_TIME later. A
+%% slow client, a stuck channel or a queue without a leader therefore holds up nobody for long. All times are in
+%% milliseconds.
 -define(LEASE_TIME, 1000).
-%% A wait of up to this many milliseconds needs no precautions.
+-define(COMMIT_TIME, 5000).
+%% The pause before each check of which messages have arrived.
+-define(CHECK_INTERVAL, 20).
+%% A wait of up to this length needs no precautions.
 -define(SHORT_WAIT, 100).
 %% The keys in a connection's process dictionary.
 -define(HEARTBEATERS, {?MODULE, heartbeaters}).
@@ -32,13 +39,14 @@
     used = 0 :: non_neg_integer(),
     %% A lease is identified by the timer that ends it.
     leases = #{} :: #{reference() => pos_integer()},
-    %% The leases whose messages have left their channels, and whether a round trip to the other nodes is under way.
-    sent = #{} :: #{reference() => true},
-    is_echoing = false :: boolean(),
+    %% The messages that have left their channels, newest first.
+    sent = [] :: [sent()],
+    is_checking = false :: boolean(),
     waiting = queue:new() :: queue:queue({Asker :: reference(), Bytes :: pos_integer()})
 }).
 
 -type lease() :: {reference(), Ends :: integer()}.
+-type sent() :: {Channel :: pid(), Lease :: reference()}.
 
 %% start takes the bytes that may be on their way from the node's connections to their queues.
 -spec start(pos_integer()) -> ok.
@@ -133,7 +141,7 @@ holds(undefined) -> false.
 
 %% The channel answers flush when it has handled everything before it. Its answer goes to the gate.
 -spec end_when_handled(lease() | undefined, pid()) -> ok.
-end_when_handled({Timer, _}, Channel) -> Channel ! {'$gen_call', {?MODULE, Timer}, flush}, ok;
+end_when_handled({Timer, _}, Channel) -> Channel ! {'$gen_call', {?MODULE, {Channel, Timer}}, flush}, ok;
 end_when_handled(undefined, _) -> ok.
 
 %% The gate
@@ -144,29 +152,51 @@ run_gate(Room) ->
     serve(#gate{room = Room}).
 
 -spec serve(#gate{}) -> no_return().
-serve(#gate{room = Room, leases = Leases, sent = Sent, waiting = Waiting} = Gate) ->
+serve(#gate{room = Room, leases = Leases, waiting = Waiting} = Gate) ->
     Next =
         receive
             {lease, Asker, Bytes} -> Gate#gate{waiting = queue:in({Asker, min(Bytes, Room div ?MIN_LEASES)}, Waiting)};
-            {timeout, Timer, _} -> release(Timer, Gate);
-            {Timer, ok} when is_map_key(Timer, Leases) -> Gate#gate{sent = Sent#{Timer => true}};
+            {timeout, Timer, _} -> release([Timer], Gate);
+            {{Channel, Timer}, ok} when is_map_key(Timer, Leases) -> renew(Channel, Timer, Gate);
             {_Expired, ok} -> Gate;
-            {arrived, Timers} -> lists:foldl(fun release/2, Gate#gate{is_echoing = false}, Timers)
+            {arrived, Timers} -> release(Timers, Gate#gate{is_checking = false})
         end,
-    serve(echo(admit(Next))).
+    serve(check(admit(Next))).
 
-%% A message for another node waits in that node's send buffer. It has arrived once a later call has returned. The gate
-%% saves itself the calls while it has plenty of room.
--spec echo(#gate{}) -> #gate{}.
-echo(#gate{is_echoing = false, sent = Sent, used = Used, room = Room} = Gate) when Sent =/= #{}, Used > Room div 4 ->
+%% renew gives a message that has left its channel the time to arrive.
+-spec renew(pid(), reference(), #gate{}) -> #gate{}.
+renew(Channel, Timer, #gate{leases = Leases, sent = Sent} = Gate) ->
+    _ = erlang:cancel_timer(Timer),
+    {Bytes, Others} = maps:take(Timer, Leases),
+    Renewed = erlang:start_timer(?COMMIT_TIME, self(), expired),
+    Gate#gate{leases = Others#{Renewed => Bytes}, sent = [{Channel, Renewed} | Sent]}.
+
+%% The gate saves itself the checks while it has plenty of room.
+-spec check(#gate{}) -> #gate{}.
+check(#gate{is_checking = false, sent = [_ | _] = Sent, used = Used, room = Room} = Gate) when Used > Room div 4 ->
     Self = self(),
-    spawn_link(fun() ->
-        _ = erpc:multicall(nodes(), erlang, node, [], ?LEASE_TIME),
-        Self ! {arrived, maps:keys(Sent)}
-    end),
-    Gate#gate{is_echoing = true, sent = #{}};
-echo(Gate) ->
+    spawn_link(fun() -> timer:sleep(?CHECK_INTERVAL), Self ! {arrived, arrived(Sent)} end),
+    Gate#gate{is_checking = true};
+check(Gate) ->
     Gate.
+
+%% A message for another node waits in that node's send buffer. It has reached the node once a later call has returned.
+-spec arrived([sent()]) -> [reference()].
+arrived(Sent) ->
+    _ = erpc:multicall(nodes(), erlang, node, [], ?LEASE_TIME),
+    Deadline = erlang:monotonic_time(millisecond) + ?SHORT_WAIT,
+    ByChannel = maps:groups_from_list(fun({Channel, _}) -> Channel end, fun({_, Timer}) -> Timer end, Sent),
+    Requests = [
+        {gen_server:send_request(Channel, {{info, [pending_raft_commands]}, infinity}), Timers}
+     || {Channel, Timers} <- maps:to_list(ByChannel)
+    ],
+    lists:append([committed(gen_server:receive_response(Id, {abs, Deadline}), Timers) || {Id, Timers} <- Requests]).
+
+%% A channel only tells how many of its commands are uncommitted. They are taken to be its newest large messages.
+-spec committed(term(), [reference()]) -> [reference()].
+committed({reply, {ok, [{_, Pending}]}}, Timers) -> lists:nthtail(min(Pending, length(Timers)), Timers);
+committed(timeout, _) -> [];
+committed({error, _Closed}, Timers) -> Timers.
 
 -spec admit(#gate{}) -> #gate{}.
 admit(#gate{room = Room, used = Used, leases = Leases, waiting = Waiting} = Gate) ->
@@ -179,15 +209,21 @@ admit(#gate{room = Room, used = Used, leases = Leases, waiting = Waiting} = Gate
             Gate
     end.
 
--spec release(reference(), #gate{}) -> #gate{}.
-release(Timer, #gate{used = Used, leases = Leases, sent = Sent} = Gate) ->
-    _ = erlang:cancel_timer(Timer),
-    Bytes = maps:get(Timer, Leases, 0),
-    Gate#gate{used = Used - Bytes, leases = maps:remove(Timer, Leases), sent = maps:remove(Timer, Sent)}.
+-spec release([reference()], #gate{}) -> #gate{}.
+release(Timers, #gate{used = Used, leases = Leases, sent = Sent} = Gate) ->
+    lists:foreach(fun erlang:cancel_timer/1, Timers),
+    Rest = maps:without(Timers, Leases),
+    Gate#gate{
+        used = Used - lists:sum(maps:values(maps:with(Timers, Leases))),
+        leases = Rest,
+        sent = [Message || {_, Timer} = Message <- Sent, is_map_key(Timer, Rest)]
+    }.
 
 %% The test's process acts as a connection and as its channel.
 -spec self_test(map()) -> term().
 self_test(_) ->
+    true = lists:member(pending_raft_commands, rabbit_channel:info_keys()),
+    [oldest] = committed({reply, {ok, [{pending_raft_commands, 2}]}}, [newest, newer, oldest]),
     ok = start(?MIN_LEASES * ?LARGE),
     warren_self_test:await(fun() -> is_pid(whereis(?MODULE)) end),
     put(?HEARTBEATERS, {none, none}),

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,6 +70,39 @@ func TestOrdinaryClientsKillNoNode(t *testing.T) {
 		})
 	}
 	livetest.AssertNoRepairs(t, c)
+}
+
+//cluster:long
+func TestDeadLettersDoNotProlongAnAlarm(t *testing.T) {
+	const messages, size = 50, 1_000_000
+	c := deploy(t, "4.3")
+	node := c.Nodes()[0]
+	dead := livetest.DeclareQuorumQueue(t, c).Queue
+	app := connect(t, c.Outputs().AsAdministrator().AMQPURLs[0], 1)
+	work, err := app.channel.QueueDeclare("work", true, false, false, false, amqp.Table{
+		"x-queue-type": "classic", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead,
+	})
+	require.NoError(t, err)
+	for range messages {
+		require.NoError(t, app.channel.Publish("", work.Name, false, false,
+			amqp.Publishing{Body: make([]byte, size)}))
+	}
+	awaitMessages(t, c, work.Name, messages)
+
+	eval(t, c, node, "vm_memory_monitor:set_vm_memory_high_watermark({absolute, 1000000}).")
+	consumer := connect(t, c.Outputs().AsAdministrator().AMQPURLs[0], 1)
+	for range messages {
+		delivery, _, err := consumer.channel.Get(work.Name, false)
+		require.NoError(t, err)
+		require.NoError(t, delivery.Reject(false))
+	}
+	awaitMessages(t, c, dead, messages)
+
+	isFlushed := fmt.Sprintf(`#{data_dir := Dir} = ra_system:fetch(quorum_queues),
+		lists:sum([filelib:file_size(File) || File <- filelib:wildcard(Dir ++ "/*.wal")]) < %d.`, size)
+	assert.Eventually(t, func() bool { return strings.Contains(eval(t, c, node, isFlushed), "true") },
+		time.Minute, time.Second, "the write-ahead log must not keep the dead letters in memory")
+	eval(t, c, node, "vm_memory_monitor:set_vm_memory_high_watermark(0.6).")
 }
 
 // consumeBacklog fills the queue, and then consumes it without a prefetch limit and without acknowledging.

@@ -11,6 +11,9 @@
 %%
 %% The receiver renews the credit after it has handled a portion of messages. A sender whose credit is less than
 %% another node's portion would wait forever, so the credit is only lowered as far as the peers allow.
+%%
+%% It also lets an alarm clear. RabbitMQ flushes the write-ahead log of the quorum queues when an alarm begins, but dead
+%% letters and acknowledgements fill it again. It would stay in memory, because blocked publishers cannot fill the rest.
 -module(burst_guard).
 
 -export([start/1, self_test/1]).
@@ -19,6 +22,8 @@
 %% The time between two checks of the node's memory and channels, and the timeout for a peer, in milliseconds.
 -define(INTERVAL, 50).
 -define(PEER_TIMEOUT, 1000).
+%% The time between two flushes of the write-ahead log during a memory alarm, in milliseconds.
+-define(FLUSH_INTERVAL, 5000).
 -define(CREDIT, credit_flow_default_credit).
 
 %% The type FlowControl in topology/budget.go describes the settings.
@@ -27,7 +32,22 @@
 -type peers() :: {[node()], non_neg_integer()}.
 
 -spec start(settings()) -> ok.
-start(Settings) -> warren_process:start(?MODULE, fun() -> run(Settings) end).
+start(Settings) ->
+    warren_process:start(?MODULE, fun() -> run(Settings) end),
+    warren_process:start(burst_guard_flusher, fun flush_during_alarms/0).
+
+-spec flush_during_alarms() -> no_return().
+flush_during_alarms() ->
+    timer:sleep(?FLUSH_INTERVAL),
+    try
+        has_memory_alarm() andalso rabbit_quorum_queue:wal_force_roll_over(node())
+    catch
+        _:_ -> false % RabbitMQ is not running.
+    end,
+    flush_during_alarms().
+
+-spec has_memory_alarm() -> boolean().
+has_memory_alarm() -> lists:keymember({resource_limit, memory, node()}, 1, rabbit_alarm:get_alarms()).
 
 %% The process must keep up with a crowd of clients that connect at once.
 -spec run(settings()) -> no_return().
@@ -85,6 +105,7 @@ credit(_, _, Current) -> Current.
 
 -spec self_test(map()) -> true.
 self_test(_) ->
+    true = is_boolean(has_memory_alarm()),
     _ = hasten_alarm(),
     ?INTERVAL = vm_memory_monitor:get_check_interval(),
     {priority, high} = process_info(whereis(rabbit_alarm), priority),

@@ -227,12 +227,15 @@ self_test(_) ->
     ok = start(?MIN_LEASES * ?LARGE),
     warren_self_test:await(fun() -> is_pid(whereis(?MODULE)) end),
     put(?HEARTBEATERS, {none, none}),
-    Began = erlang:monotonic_time(millisecond),
     Content = rabbit_basic:build_content(rabbit_basic:properties([]), <<0:(2 * ?LARGE)/unit:8>>),
     Send = fun(_) ->
         ok = do_flow(self(), method, Content),
-        receive {'$gen_call', {?MODULE, _}, flush} -> ok end
+        receive {'$gen_call', {?MODULE, {_, Timer}}, flush} -> Timer end
     end,
-    %% One message more than fits has to wait until the first lease has expired.
-    lists:foreach(Send, lists:seq(0, ?MIN_LEASES)),
-    true = erlang:monotonic_time(millisecond) - Began >= ?LEASE_TIME.
+    [First | _] = lists:map(Send, lists:seq(1, ?MIN_LEASES)),
+    %% One message more than fits has to wait until a lease has ended.
+    Asker = alias(),
+    ?MODULE ! {lease, Asker, ?LARGE},
+    timeout = await_lease(Asker, ?CHECK_INTERVAL),
+    ?MODULE ! {arrived, [First]},
+    {_, _} = await_lease(Asker, infinity).

@@ -31,7 +31,7 @@ const (
 	idleProxyMemory = 10 << 10
 	// stalledProxyMemory is what a connection that has stalled adds to that: a buffer in HAProxy, the receive
 	// buffer of one socket, which has grown by then, and the unsent data of the other.
-	stalledProxyMemory = 900 << 10
+	stalledProxyMemory = 1 << 20
 	// balancerProcessMemory is the memory for HAProxy's processes. Besides the old workers, there are three: the
 	// master, the current worker, and one more during a reload. Each uses 5 MiB on 2 cores and 13 MiB on 32
 	// cores (measured with HAProxy 2.6).

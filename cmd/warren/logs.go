@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/internal/terminal"
+	"warren/operate/cluster"
 	"warren/operate/logs"
 )
 
@@ -34,7 +35,7 @@ is lost.`,
 			if err := checkPositive("since", since); err != nil {
 				return err
 			}
-			c, err := opts.open(cmd.Context())
+			c, err := opts.openWith(cmd.Context(), cluster.PublicOutputs)
 			if err != nil {
 				return err
 			}

@@ -51,10 +51,11 @@ With --all, all nodes stop at once. Clients must wait until the cluster is start
 			if err := checkNotNegative("silence", silence); err != nil {
 				return err
 			}
-			stopped, err := stopNodes(cmd, c, args, maintenance.StopOptions{
-				Silence: silence, AcceptLoss: acceptLoss,
-				Confirm: func(question string) error { return confirm(cmd, yes, question) },
-			})
+			stopOptions := maintenance.StopOptions{Silence: silence, AcceptLoss: acceptLoss}
+			if !yes {
+				stopOptions.Confirm = func(question string) error { return confirm(cmd, false, question) }
+			}
+			stopped, err := stopNodes(cmd, c, args, stopOptions)
 			if err != nil {
 				return err
 			}

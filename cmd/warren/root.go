@@ -140,11 +140,18 @@ func chosenStack() string {
 	return project.ChosenStack(context.Background(), root)
 }
 
+// outputsReader is [cluster.StackOutputs] or [cluster.PublicOutputs].
+type outputsReader func(ctx context.Context, dir, stack, componentName string) (topology.Outputs, error)
+
 // readOutputs returns the outputs of the selected stack, from Pulumi or from the --outputs file.
 func (o *options) readOutputs(ctx context.Context) (topology.Outputs, error) {
+	return o.readOutputsWith(ctx, cluster.StackOutputs)
+}
+
+func (o *options) readOutputsWith(ctx context.Context, fromPulumi outputsReader) (topology.Outputs, error) {
 	switch o.outputsFile {
 	case "":
-		return cluster.StackOutputs(ctx, ".", o.stack, o.cluster)
+		return fromPulumi(ctx, ".", o.stack, o.cluster)
 	case "-":
 		return cluster.DecodeOutputs(os.Stdin)
 	default:
@@ -154,10 +161,14 @@ func (o *options) readOutputs(ctx context.Context) (topology.Outputs, error) {
 
 // open returns the cluster of the selected stack. The caller must close it.
 func (o *options) open(ctx context.Context) (*cluster.Cluster, error) {
+	return o.openWith(ctx, cluster.StackOutputs)
+}
+
+func (o *options) openWith(ctx context.Context, fromPulumi outputsReader) (*cluster.Cluster, error) {
 	if o.outputsFile == "" {
 		deploy.StartLogins(ctx, ".", o.stack)
 	}
-	outputs, err := o.readOutputs(ctx)
+	outputs, err := o.readOutputsWith(ctx, fromPulumi)
 	if err != nil {
 		return nil, err
 	}

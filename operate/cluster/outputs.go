@@ -47,14 +47,14 @@ func StackOutputs(
 	if err != nil {
 		return outputs, err
 	}
-	text, err := runPulumiStack(ctx, root, stack, "output", "--json")
+	text, err := runPulumiStack(ctx, root, stack, "output", "--json", "--show-secrets")
 	if err != nil {
 		return outputs, err
 	}
 
 	outputs, err = DecodeOutputs(bytes.NewReader(text))
 	if err != nil || componentName != "" {
-		text, err = runPulumiStack(ctx, root, stack, "export")
+		text, err = runPulumiStack(ctx, root, stack, "export", "--show-secrets")
 		if err != nil {
 			return outputs, err
 		}
@@ -69,6 +69,41 @@ func StackOutputs(
 		return outputs, err
 	}
 	return outputs, release.Check(stack, outputs.Version)
+}
+
+// hiddenSecret is the text that Pulumi prints instead of a secret.
+const hiddenSecret = "[secret]"
+
+// PublicOutputs is like [StackOutputs] for a caller that only uses the stack's containers. It leaves out the
+// passwords and the AMQP URLs if it can, because decrypting them doubles the time that Pulumi takes.
+func PublicOutputs(ctx context.Context, dir, stack, componentName string) (topology.Outputs, error) {
+	root, err := project.Find(dir)
+	if err != nil {
+		return topology.Outputs{}, err
+	}
+	text, err := runPulumiStack(ctx, root, stack, "output", "--json")
+	if err != nil {
+		return topology.Outputs{}, err
+	}
+	outputs, isComplete := decodePublicOutputs(text)
+	if !isComplete || componentName != "" {
+		return StackOutputs(ctx, dir, stack, componentName)
+	}
+	return outputs, release.Check(stack, outputs.Version)
+}
+
+// decodePublicOutputs decodes outputs whose secrets are hidden. It reports whether they say where the
+// containers are. A Pulumi program may not export that, or may have made it secret too.
+func decodePublicOutputs(text []byte) (outputs topology.Outputs, isComplete bool) {
+	var public struct {
+		topology.Outputs
+		// These fields take the text that replaces the secret lists and maps.
+		AMQPURLs         any `json:"amqpUrls"`
+		BalancedAMQPURLs any `json:"balancedAmqpUrls"`
+		Users            any `json:"users"`
+	}
+	err := json.Unmarshal(text, &public)
+	return public.Outputs, err == nil && len(public.Nodes) > 0 && public.Engine != hiddenSecret
 }
 
 // componentOutputs extracts the outputs of a cluster component from the output of `pulumi stack export
@@ -133,7 +168,7 @@ func runPulumiStack(ctx context.Context, root, stack string, args ...string) ([]
 	}
 
 	cmd := exec.CommandContext(ctx, path, slices.Concat([]string{"stack"}, args,
-		[]string{"--show-secrets", "--non-interactive", "--color", "never", "--stack", stack})...)
+		[]string{"--non-interactive", "--color", "never", "--stack", stack})...)
 	var stderr strings.Builder
 	cmd.Dir = root
 	cmd.Env = cmd.Environ()
@@ -156,7 +191,7 @@ func DecodeOutputs(r io.Reader) (topology.Outputs, error) {
 	var outputs topology.Outputs
 	err := json.NewDecoder(r).Decode(&outputs)
 	// Pulumi also replaces secret lists with this text. The decoder then fails, but still fills in the password.
-	if outputs.Password == "[secret]" {
+	if outputs.Password == hiddenSecret {
 		return outputs, errors.New("the secrets in the stack outputs are hidden: read the outputs with `pulumi " +
 			"stack output --json --show-secrets`")
 	}

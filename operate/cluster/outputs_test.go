@@ -45,6 +45,22 @@ echo '`+savedOutputs+`'`)
 	assert.Equal(t, 5672, outputs.Nodes[0].AMQPPort)
 }
 
+func TestPublicOutputsNeedNoSecrets(t *testing.T) {
+	const hidden = `{"password": "[secret]", "amqpUrls": "[secret]", "users": "[secret]", "nodes": [{"name": "a"}]`
+	for public, wantPassword := range map[string]string{
+		hidden + `}`:                       "[secret]",
+		hidden + `, "hosts": "[secret]"}`:  "secret",
+		hidden + `, "engine": "[secret]"}`: "secret",
+		`{}`:                               "secret",
+	} {
+		dir := newProject(t, `case "$*" in *--show-secrets*) echo '`+savedOutputs+`';; *) echo '`+public+`';; esac`)
+		outputs, err := PublicOutputs(t.Context(), dir, "dev", "")
+		require.NoError(t, err, public)
+		assert.Len(t, outputs.Nodes, 1, public)
+		assert.Equal(t, wantPassword, outputs.Password, public)
+	}
+}
+
 func TestOwnToolchainUsesOwnStateAndPassphrase(t *testing.T) {
 	// The fake pulumi prints its environment and fails, so that the values appear in the returned error.
 	dir := newProject(t, `echo "$PULUMI_BACKEND_URL $PULUMI_CONFIG_PASSPHRASE_FILE $PULUMI_HOME" >&2; exit 1`)

@@ -149,7 +149,8 @@ func (c *serviceCheck) runInside(ctx context.Context, n NodeStatus, checks []ins
 	}
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
-	answers, err := erlang.RunAll(ctx, c.cluster.RabbitMQ().Evaluator(n.NodeName), calls...)
+	evaluate := c.cluster.RabbitMQ().QuickEvaluator(n.NodeName, c.cluster.Outputs())
+	answers, err := erlang.RunAll(ctx, evaluate, calls...)
 	if err != nil {
 		c.couldNot("look inside %s: %.300v", n.Name, err)
 	}

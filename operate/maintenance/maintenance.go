@@ -55,7 +55,8 @@ type StopOptions struct {
 	Silence time.Duration
 	// AcceptLoss accepts that the stop discards messages; see [observe.LossError].
 	AcceptLoss bool
-	// Confirm is called before a stop that makes queues unavailable. An error cancels the stop.
+	// Confirm is called before a stop that makes queues unavailable. An error cancels the stop. If it is nil,
+	// the effects are only reported as progress.
 	Confirm func(question string) error
 }
 
@@ -113,7 +114,7 @@ func (m Maintenance) awaitSafeToStop(
 	desired := m.Cluster.Desired()
 	desired.AcceptLoss = o.AcceptLoss
 	turn := observe.Turn{
-		Node: self, Evaluate: m.Cluster.DockerOn(node.Host).Evaluator(node.Container), Guard: guard,
+		Node: self, Evaluate: m.Cluster.RabbitMQ().QuickEvaluator(node.NodeName, m.Cluster.Outputs()), Guard: guard,
 		Policy: plan.MaintenanceStop, Action: plan.MaintenanceStop.Action(self), Desired: desired,
 		Warn: m.Progress,
 		Observe: func(ctx context.Context) (_ plan.State, err error) {
@@ -131,7 +132,10 @@ func (m Maintenance) awaitSafeToStop(
 	if err := turn.Await(ctx); err != nil {
 		return plan.Impact{}, err
 	}
-	if effects, mustAsk := turn.Policy.Effects(state, self); mustAsk {
+	switch effects, mustAsk := turn.Policy.Effects(state, self); {
+	case mustAsk && o.Confirm == nil:
+		m.Progress.Printf("%s", strings.Join(effects, "\n"))
+	case mustAsk:
 		guard.Close()
 		if err := m.Cluster.DisruptionLock().Prompt(o.Confirm)(strings.Join(effects, "\n")); err != nil {
 			return plan.Impact{}, err
@@ -150,9 +154,11 @@ func (m Maintenance) awaitSafeToStop(
 // StopAll stops all nodes at the same time. Load balancers and monitoring keep running.
 func (m Maintenance) StopAll(ctx context.Context, o StopOptions) (StopResult, error) {
 	c := m.Cluster
-	err := o.Confirm(fmt.Sprintf("All queues of stack %s will be unavailable, and queues that are not durable "+
-		"are deleted.\nMessages that expire in the meantime can be dropped instead of dead-lettered.", c.Stack()))
-	if err != nil {
+	effects := fmt.Sprintf("All queues of stack %s will be unavailable, and queues that are not durable are "+
+		"deleted.\nMessages that expire in the meantime can be dropped instead of dead-lettered.", c.Stack())
+	if o.Confirm == nil {
+		m.Progress.Printf("%s", effects)
+	} else if err := o.Confirm(effects); err != nil {
 		return StopResult{}, err
 	}
 	// Restarting a cluster that is down is a repair, which does not wait for other commands.

@@ -116,7 +116,7 @@ func comparisons() []comparison {
 		quick("import", export, 2, (*workbench).importDefinitions),
 		quick("status", "list_queues", 2, (*workbench).status),
 		quick("doctor", "cluster_status, check_alarms and list_queues", 2, (*workbench).doctor),
-		quick("logs", "docker logs", 2, (*workbench).logs),
+		quick("logs", "docker logs of each container", 2, (*workbench).logs),
 		quick("output", "pulumi stack output", 2, (*workbench).output),
 		{name: "preview", plain: "pulumi preview --refresh", limit: 2, measure: (*workbench).preview},
 		{name: stopCommand, plain: "a quorum check, drain and docker stop", limit: 2, measure: (*workbench).stop},

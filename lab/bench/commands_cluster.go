@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 
+	"warren/operate/logs"
 	"warren/topology"
 )
 
@@ -37,9 +38,13 @@ func (w *workbench) doctor(ctx context.Context) (timing, error) {
 func (w *workbench) logs(ctx context.Context) (timing, error) {
 	const booted, since = "Server startup complete", "24h"
 	nodes := w.cluster.Nodes()
+	containers, err := logs.Containers(w.cluster.Outputs(), "")
+	if err != nil {
+		return timing{}, err
+	}
 	plain := func() (all execution, err error) {
-		for _, node := range nodes {
-			e, err := w.execute(ctx, "docker", "logs", "--timestamps", "--since", since, node.Container)
+		for _, container := range containers {
+			e, err := w.execute(ctx, "docker", "logs", "--timestamps", "--since", since, container)
 			if err != nil {
 				return all, err
 			}

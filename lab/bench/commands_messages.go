@@ -37,8 +37,14 @@ type laneQueue struct {
 	arguments amqp.Table
 }
 
-func (l lane) old() laneQueue  { return l.deadLettering(".old", topology.ClassicQueue) }
-func (l lane) work() laneQueue { return l.deadLettering(".work", topology.QuorumQueue) }
+func (l lane) old() laneQueue { return l.deadLettering(".old", topology.ClassicQueue) }
+
+// work has no delivery limit, like every quorum queue that move-queue derives from a classic queue.
+func (l lane) work() laneQueue {
+	q := l.deadLettering(".work", topology.QuorumQueue)
+	q.arguments["x-delivery-limit"] = int64(-1)
+	return q
+}
 
 func (l lane) dead() laneQueue {
 	return laneQueue{string(l) + ".dead", amqp.Table{topology.QueueTypeArgument: topology.QuorumQueue}}
@@ -166,8 +172,7 @@ func (w *workbench) moveQueue(ctx context.Context) (timing, error) {
 		return timing{}, err
 	}
 	from, to := warrenLane.old(), warrenLane.work()
-	// The change is the delivery limit, which only a quorum queue has.
-	warren := w.warrenSide(ctx, "move-queue", from.name, to.name, "--type", "quorum", "--accept-changes")
+	warren := w.warrenSide(ctx, "move-queue", from.name, to.name, "--type", "quorum")
 	return compare(thenCheck(w.hasMoved(ctx, from, to), warren),
 		w.shovel(ctx, plainLane.old(), plainLane.work()))
 }

@@ -104,6 +104,7 @@ func comparisons() []comparison {
 		return comparison{name: name, plain: plain, limit: limit, measure: measure, isQuick: true}
 	}
 	const export, unchanged, shovel = "export_definitions", "up without a change", "a shovel with confirms"
+	const client = "pulumi stack output and amqp091-go"
 	return []comparison{
 		upComparison,
 		declareComparison,
@@ -127,8 +128,8 @@ func comparisons() []comparison {
 			measure: (*workbench).listDeadLetters,
 		},
 		{name: "dead-letters-resend", plain: shovel, input: ofMessages, limit: 1.25, measure: (*workbench).resend},
-		{name: "consume", plain: "amqp091-go", input: ofMessages, limit: 2, measure: (*workbench).consume},
-		{name: "produce", plain: "amqp091-go", input: ofMessages, limit: 2, measure: (*workbench).produce},
+		{name: "consume", plain: client, input: ofMessages, limit: 2, measure: (*workbench).consume},
+		{name: "produce", plain: client, input: ofMessages, limit: 2, measure: (*workbench).produce},
 		{name: "backup", plain: "docker stop, cp and start", limit: 2, measure: (*workbench).backup},
 		downComparison,
 	}

@@ -66,9 +66,11 @@ func (w *workbench) pulumiSide(ctx context.Context, args ...string) side {
 }
 
 func (w *workbench) output(ctx context.Context) (timing, error) {
-	return compare(
-		expecting("amqp://", 1, w.warrenSide(ctx, "output", "amqpUrl")),
-		expecting("amqp://", 1, w.pulumiSide(ctx, "stack", "output", "amqpUrl", "--show-secrets")))
+	return compare(expecting("amqp://", 1, w.warrenSide(ctx, "output", "amqpUrl")), w.plainOutput(ctx))
+}
+
+func (w *workbench) plainOutput(ctx context.Context) side {
+	return expecting("amqp://", 1, w.pulumiSide(ctx, "stack", "output", "amqpUrl", "--show-secrets"))
 }
 
 func (w *workbench) preview(ctx context.Context) (timing, error) {

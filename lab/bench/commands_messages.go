@@ -251,7 +251,7 @@ func (w *workbench) consume(ctx context.Context) (timing, error) {
 	}
 	return compare(
 		thenCheck(w.holds(ctx, warrenLane.work(), 0), warren),
-		thenCheck(w.holds(ctx, plainLane.work(), 0), inSteps(plain)))
+		thenCheck(w.holds(ctx, plainLane.work(), 0), w.plainClient(ctx, plain)))
 }
 
 func (w *workbench) produce(ctx context.Context) (timing, error) {
@@ -273,7 +273,16 @@ func (w *workbench) produce(ctx context.Context) (timing, error) {
 	plain := func() error { return w.fill(ctx, plainLane.work()) }
 	return compare(
 		thenCheck(w.holds(ctx, warrenLane.work(), w.size.messages), warren),
-		thenCheck(w.holds(ctx, plainLane.work(), w.size.messages), inSteps(plain)))
+		thenCheck(w.holds(ctx, plainLane.work(), w.size.messages), w.plainClient(ctx, plain)))
+}
+
+// plainClient returns the side of a client that, like Warren's, first gets its URL from the stack.
+func (w *workbench) plainClient(ctx context.Context, run func() error) side {
+	readURL := func() error {
+		_, err := w.plainOutput(ctx)()
+		return err
+	}
+	return inSteps(readURL, run)
 }
 
 // pollInterval is how often the length of a queue is read while messages are on their way.

@@ -67,8 +67,9 @@ func (i input) describe(size commandSize) string {
 	return "new image"
 }
 
-// head returns the number of messages that are looked at in a long queue.
-func (s commandSize) head() int { return s.messages / 10 }
+// head returns the number of messages that are looked at in a long queue. The management API closes the
+// connection before it has read 10,000 messages of a quorum queue.
+func (s commandSize) head() int { return s.messages / 100 }
 
 // comparison is a command together with its plain alternative.
 type comparison struct {

@@ -9,7 +9,7 @@
 
 # A typo must not affect the wrong stack. Variables are therefore accepted only on the command line, and
 # unknown targets and variables are rejected before anything runs.
-VARIABLES := STACK LOST YES UPGRADE HOURS SEED FORCE MODULE BUDGET SHARD SINCE
+VARIABLES := STACK LOST YES UPGRADE HOURS SEED FORCE MODULE BUDGET SHARD SINCE FULL
 GOALS := $(shell sed -n 's/^\.PHONY: //p' $(firstword $(MAKEFILE_LIST)))
 given = $(strip $(foreach name,$2,$(if $(filter $1,$(firstword $(origin $(name)))),$(name))))
 ifneq ($(filter-out $(GOALS),$(MAKECMDGOALS)),)
@@ -139,8 +139,8 @@ lint: ## run gofmt, the project's own checks, and golangci-lint, which includes 
 	done
 
 .PHONY: test
-test: ## run the unit tests, the linters and one journey on a real cluster
-	@tools/test
+test: ## run the unit tests, the linters and one journey on a real cluster; FULL=1 for unit-strict
+	@tools/test $(call flag,FULL,unit-strict)
 
 .PHONY: journey
 journey: journey-images tools ## deploy, verify, restart, back up, restore and destroy a temporary cluster
@@ -156,7 +156,7 @@ journey-images:
 
 .PHONY: test-integration
 test-integration: ## run the other required tests, which need root and some Debian packages
-	@$(MAKE) --no-print-directory --keep-going unit-strict cluster-tests
+	@$(MAKE) --no-print-directory --keep-going agent-race cluster-tests
 
 .PHONY: vet-macos
 vet-macos: ## check that all code and tests also compile for macOS
@@ -166,9 +166,11 @@ vet-macos: ## check that all code and tests also compile for macOS
 
 .PHONY: unit-strict
 unit-strict: tools ## run the unit tests in full, including those that need root or another program
-	$(call heading,All unit tests)
 	@WARREN_TEST_STRICT=1 go test -vet=off ./...
 	@go -C clients test -vet=off ./...
+
+.PHONY: agent-race
+agent-race: ## run the unit tests of the agent and the Go client with the race detector
 	$(call heading,The agent and the Go client with the race detector)
 	@CGO_ENABLED=1 go test -race -vet=off -short ./agent/...
 	@CGO_ENABLED=1 go -C clients test -race -vet=off -short ./...

@@ -55,7 +55,7 @@ func TestAnEndlessFileIsReadOnlyUpToTheLimit(t *testing.T) {
 
 func TestAFileJustBelowTheLimitsIsAccepted(t *testing.T) {
 	if testing.Short() {
-		t.Skip("this test parses 32 MiB; `make test-integration` runs it")
+		t.Skip("this test parses 32 MiB; `make test FULL=1` runs it")
 	}
 	const queues = 100_000
 	var declared, bound []string

@@ -53,6 +53,15 @@ func TestMakeTestNeedsOnlyWhatMakeUpNeeds(t *testing.T) {
 	assert.NotContains(t, output, "details")
 }
 
+func TestTheFullUnitTestsReplaceTheShortOnes(t *testing.T) {
+	p := newMakeProject(t)
+	p.write("tools/prerequisites", "#!/bin/sh\n")
+	output, err := p.run("make test FULL=1")
+	require.NoError(t, err, output)
+	assert.Contains(t, p.calls(), "go test -vet=off ./...")
+	assert.NotContains(t, p.calls(), "-short")
+}
+
 func TestAFailedJourneyShowsItsDetails(t *testing.T) {
 	p := newMakeProject(t)
 	p.write("tools/cluster-tests", p.read("tools/cluster-tests")+"exit 1\n")
@@ -99,7 +108,7 @@ func TestAFailedUnitTestDoesNotHideTheJourney(t *testing.T) {
 func TestAllMissingPrerequisitesAreReportedFirst(t *testing.T) {
 	for targets, more := range map[string][]string{
 		"up": nil, "down": nil, "verify": nil, "journey": nil, "test-faults": {"docker-registry is not installed"},
-		"test test-integration": {"shellcheck is not installed", "chromium is not", "docker-registry is not"},
+		"unit-strict test-integration": {"shellcheck is not installed", "chromium is not", "docker-registry is not"},
 	} {
 		p := newMakeProject(t)
 		p.fakeProgram("go", "echo 'go.mod requires go >= 1.26' >&2; exit 1")
@@ -178,7 +187,7 @@ func TestCIRunsBothTargetsAndStopsOnlyItsOwnEngine(t *testing.T) {
 	p.fakeProgram("make", `[ "$1" != test ]`)
 	output, err := p.run(".ci/run")
 	require.Error(t, err, output)
-	assert.Contains(t, p.calls(), "make test\nmake test-integration\n")
+	assert.Contains(t, p.calls(), "make test FULL=1\nmake test-integration FULL=1\n")
 	assert.NoFileExists(t, p.file("running"))
 
 	p.write("running", "")

@@ -16,7 +16,8 @@ jobs:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
       # images/build pulls the official images when a registry is reachable.
-      - run: make test
+      - run: sudo .ci/install unit-strict
+      - run: sudo -H env "PATH=$PATH" make test FULL=1
   test-integration:
     runs-on: ubuntu-latest
     timeout-minutes: 120

@@ -38,7 +38,7 @@ var seed = flag.Uint64("seed", 1, "selects the random combinations of settings")
 // must either be refused, or declare resources that keep the data.
 func TestNoChangeOfSettingsLosesData(t *testing.T) {
 	if testing.Short() {
-		t.Skip("this test previews hundreds of changes; `make test-integration` runs it")
+		t.Skip("this test previews hundreds of changes; `make test FULL=1` runs it")
 	}
 	const combinations = 40
 	random := rand.New(rand.NewPCG(*seed, 0))

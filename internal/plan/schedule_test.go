@@ -110,7 +110,7 @@ func TestNoScheduleBreaksARule(t *testing.T) {
 		total += n
 	}
 	if testing.Short() {
-		schedules /= 5 // With -short, rapid runs a fifth of its checks. `make test-integration` runs all.
+		schedules /= 5 // With -short, rapid runs a fifth of its checks. `make test FULL=1` runs all.
 	}
 	t.Logf("%d schedules ended: %v", total, outcomes)
 	assert.GreaterOrEqual(t, total, schedules, "schedules that ran")

@@ -1,5 +1,5 @@
 // Package needs lets a unit test declare what it needs besides Go. If that is missing, the test is skipped,
-// so that `make test` passes on an ordinary machine. In `make test-integration`, the test fails instead.
+// so that `make test` passes on an ordinary machine. In `make test FULL=1`, the test fails instead.
 package needs
 
 import (
@@ -38,7 +38,7 @@ func File(t testing.TB, path string) {
 }
 
 // UneditedSamples declares that the rest of the test checks the sample stack files or definitions as Warren
-// ships them. Users are invited to edit those files, so only `make test-integration` runs such a test.
+// ships them. Users are invited to edit those files, so only `make test FULL=1` runs such a test.
 func UneditedSamples(t testing.TB) {
 	t.Helper()
 	if os.Getenv(strictVariable) == "" {

@@ -75,7 +75,7 @@ func installationSettings(root string, hosts []topology.Host) ([]byte, error) {
 	}
 	config := file["config"]
 	config["warren:application"] = definitionsFile
-	config["warren:memoryLimit"] = "2GiB" // The large size of the commands benchmark needs more than the default.
+	config["warren:memoryLimit"] = "2GiB" // The commands benchmark needs this at its large size.
 	if len(hosts) > 0 {
 		config["warren:hosts"] = hosts
 		// The result is compared with that of one machine, which has no TLS.

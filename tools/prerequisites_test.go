@@ -108,7 +108,9 @@ func TestAFailedUnitTestDoesNotHideTheJourney(t *testing.T) {
 func TestAllMissingPrerequisitesAreReportedFirst(t *testing.T) {
 	for targets, more := range map[string][]string{
 		"up": nil, "down": nil, "verify": nil, "journey": nil, "test-faults": {"docker-registry is not installed"},
-		"unit-strict test-integration": {"shellcheck is not", "chromium is not", "docker-registry is not"},
+		"unit-strict test-integration": {
+			"shellcheck is not installed", "chromium is not", "docker-registry is not",
+		},
 	} {
 		p := newMakeProject(t)
 		p.fakeProgram("go", "echo 'go.mod requires go >= 1.26' >&2; exit 1")

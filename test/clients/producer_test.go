@@ -22,14 +22,14 @@ func TestFullQueue(t *testing.T) {
 	queue := declareQueue(t, uri, amqp.Table{"x-max-length": 5, "x-overflow": "reject-publish"})
 	p := newTestProducer(t, []string{uri})
 
-	// A quorum queue accepts slightly more than its limit before it starts nacking.
+	// A quorum queue accepts slightly more than its limit before it starts nacking. If the deadline passes
+	// while an attempt is in flight, the outcome is rightly unknown, and the next message is tried.
 	var err error
 	eventually(t, func() bool {
 		err = p.Publish(testContext(t, time.Second), Message{RoutingKey: queue})
-		return err != nil
-	}, "the queue never filled up")
+		return err != nil && !errors.Is(err, ErrUnconfirmed)
+	}, "no message was certainly refused")
 	require.ErrorIs(t, err, ErrNacked)
-	require.NotErrorIs(t, err, ErrUnconfirmed, "a nacked message is certainly not in the queue")
 	var publishError *PublishError
 	require.ErrorAs(t, err, &publishError)
 	require.Greater(t, publishError.Attempts, 1, "the message should have been retried")

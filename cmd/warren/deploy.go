@@ -104,7 +104,7 @@ func addDeploymentFlags(cmd *cobra.Command, flags *deploy.Options) {
 func newDown(opts *options) *cobra.Command {
 	var flags deploy.Options
 	cmd := opts.stackCommand(&flags, &cobra.Command{
-		Use:   "down [flags] [-- PULUMI_FLAG...]",
+		Use:   "down",
 		Short: "Delete the cluster and all its messages",
 		Long: `Delete the cluster, all its messages and the stack's Pulumi state. Pulumi.<stack>.yaml is kept.
 
@@ -112,14 +112,18 @@ Stacks are protected from deletion unless warren:protect is set to false. If the
 stacks, name the stack with --stack, or confirm the selected stack at the prompt.
 
 The command fails if the cluster exists but is not recorded in the current Pulumi backend. It deletes
-nothing while one of your own containers is attached to the stack's network.
-
-Arguments after "--" are passed to Pulumi.`,
+nothing while one of your own containers is attached to the stack's network.`,
 		Example: `  # Delete the stack "dev"
   warren down --stack dev
 
   # Remove the state of a stack whose containers and volumes no longer exist
   warren down --stack staging --lost`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 && cmd.ArgsLenAtDash() == 0 {
+				return usageErrorf("down does not run Pulumi's destroy: for its flags, use `warren pulumi destroy`")
+			}
+			return nil
+		},
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
 		var ask func(string) error
 		if terminal.Is(cmd.InOrStdin()) {

@@ -34,6 +34,9 @@ func TestMistakenStackSelectionIsRejected(t *testing.T) {
 			// This command line is valid, so it only fails later, because the directory contains no project.
 			"-- --diff": "no Pulumi.yaml",
 		} {
+			if command == "down" && strings.HasPrefix(args, "-- ") {
+				wantErr = "use `warren pulumi destroy`"
+			}
 			assert.ErrorContains(t, run(command+" "+args), wantErr, command+" "+args)
 		}
 	}

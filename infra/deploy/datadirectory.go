@@ -20,9 +20,8 @@ import (
 	"warren/topology"
 )
 
-// directoryRecord lists the data directories of a stack that is being destroyed. A destroy removes the
-// resources that name these directories from Pulumi's state, but does not delete the directories. The list
-// is therefore kept in a file until Warren has deleted them.
+// directoryRecord lists the data directories of a stack that is being deleted. They can take long to
+// delete, so they go last, after the state that names them. The list is kept in a file until then.
 type directoryRecord struct {
 	Format topology.FormatV1 `json:"format"`
 	// Owner identifies the Pulumi state that the directories belong to. Only directories that are marked with
@@ -41,17 +40,24 @@ type nodeDirectory struct {
 
 func (s *Stack) directoryRecordFile() string { return filepath.Join(s.workDir, "directories.json") }
 
-// recordDirectories saves the list of the data directories that the Pulumi state st refers to in
-// directoryRecordFile, before the stack is destroyed. It returns them together with any that an interrupted
-// destroy recorded for the same owner.
-func (s *Stack) recordDirectories(st pulumistate.State) (directoryRecord, error) {
-	var record directoryRecord
+// recordedDirectories reads directoryRecordFile. The record is empty if there is no such file.
+func (s *Stack) recordedDirectories() (record directoryRecord, err error) {
 	text, err := os.ReadFile(s.directoryRecordFile())
 	if err == nil {
 		err = json.Unmarshal(text, &record)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return record, fmt.Errorf("reading %s: %w", s.directoryRecordFile(), err)
+	}
+	return record, nil
+}
+
+// recordDirectories adds the data directories that the Pulumi state st refers to to those that an
+// interrupted deletion has recorded for the same owner.
+func (s *Stack) recordDirectories(st pulumistate.State) error {
+	record, err := s.recordedDirectories()
+	if err != nil {
+		return err
 	}
 	if owner := st.LastDeployment().Owner; owner != "" && owner != record.Owner {
 		record = directoryRecord{Owner: owner}
@@ -64,14 +70,11 @@ func (s *Stack) recordDirectories(st pulumistate.State) (directoryRecord, error)
 			record.Directories = append(record.Directories, directory)
 		}
 	}
-	if len(record.Directories) == 0 {
-		return record, nil
-	}
-	text, err = json.Marshal(record)
+	text, err := json.Marshal(record)
 	if err != nil {
-		return record, err
+		return err
 	}
-	return record, atomicfile.Write(s.directoryRecordFile(), text, 0o644)
+	return atomicfile.Write(s.directoryRecordFile(), text, 0o644)
 }
 
 // directoriesIn returns the data directories that a Pulumi state refers to, both in the labels of its
@@ -105,20 +108,12 @@ func (s *Stack) directoriesIn(st pulumistate.State) []nodeDirectory {
 	return directories
 }
 
-// deleteDirectories deletes the data directories of a stack that Pulumi has destroyed, including those of
-// nodes that were removed earlier. It reports the directories that it cannot reach.
-func (s *Stack) deleteDirectories(ctx context.Context, record directoryRecord) error {
-	if len(record.Directories) == 0 {
-		return nil
-	}
-	st, err := s.ExportState(ctx)
+// deleteDirectories deletes the recorded data directories, including those of nodes that were removed
+// earlier. It reports the directories that it cannot reach.
+func (s *Stack) deleteDirectories(ctx context.Context) error {
+	record, err := s.recordedDirectories()
 	if err != nil {
 		return err
-	}
-	// If volumes remain, extra Pulumi flags limited the destroy to some resources. Keep the directories in
-	// that case.
-	if len(st.OfType(pulumistate.VolumeType)) > 0 {
-		return nil
 	}
 	var deleted []preflight.ObjectKey
 	for _, d := range record.Directories {

@@ -1,4 +1,5 @@
-// Package deploy previews, deploys and destroys stacks with Pulumi. Every step can safely be repeated.
+// Package deploy previews and deploys stacks with Pulumi, and deletes them. Every step can safely be
+// repeated.
 //
 // It does the work that the Pulumi program cannot do by itself: it provides the images, cleans up after a
 // killed run, and decides when a damaged state or a lost host needs an edit by package pulumistate. For its
@@ -20,7 +21,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -64,8 +64,7 @@ type Options struct {
 	// deployment first, because only Pulumi knows which nodes it restarts, and a refusal must come before the
 	// first of them. It may be nil.
 	MessagesAtRisk func() bool
-	// PulumiFlags contains extra flags for `pulumi preview`, `up` or `destroy`. With them, Up shows Pulumi's
-	// own output.
+	// PulumiFlags contains extra flags for `pulumi preview` or `up`. With them, Up shows Pulumi's own output.
 	PulumiFlags []string
 	// Stdout and Stderr receive the output of Pulumi and of this package. They default to os.Stdout and
 	// os.Stderr. They are written concurrently.
@@ -97,8 +96,6 @@ type Stack struct {
 	hasImages bool
 	// restoring is true if the deployments are steps of a restore.
 	restoring bool
-	// destroying is true while Down is running.
-	destroying bool
 	// damageFile is the value of topology.DamageVariable while Up is running.
 	damageFile string
 }
@@ -165,28 +162,6 @@ func Open(ctx context.Context, dir, reference string, opts Options) (*Stack, err
 
 // Backend describes where the stack's state is stored, for use in messages.
 func (s *Stack) Backend() string { return project.DescribeBackend(s.backend) }
-
-// ConfirmDown returns an error unless it is certain that this is the stack to delete. named reports whether
-// the user named the stack. A default is not enough if the project has other stacks, because the selection
-// may have been made long ago, or in another terminal. ConfirmDown then calls ask, or refuses if ask is nil.
-func (s *Stack) ConfirmDown(ctx context.Context, named bool, ask func(text string) error) error {
-	if named {
-		return nil
-	}
-	others, err := s.otherStacks(ctx)
-	if err != nil {
-		return err
-	}
-	if len(others) == 0 {
-		return nil
-	}
-	if ask == nil {
-		return fmt.Errorf("nothing was deleted, because the project has several stacks. To delete the current "+
-			"stack, %s, with all its messages, run `warren down --stack %[1]s`, or in a clone "+
-			"`make down STACK=%[1]s`", s.reference)
-	}
-	return ask(fmt.Sprintf("This deletes stack %s with all its messages.", s.reference))
-}
 
 // otherStacks returns the names of the project's other stacks in the backend.
 func (s *Stack) otherStacks(ctx context.Context) ([]string, error) {
@@ -334,94 +309,6 @@ func (s *Stack) prepareStateAndImages(ctx context.Context) (st pulumistate.State
 		st, exportErr = s.ExportState(ctx)
 	}
 	return st, false, exportErr
-}
-
-// Down destroys an unprotected stack and removes it from Pulumi, but keeps the stack file. Resources on
-// unreachable hosts are left in place, and Down prints the commands that remove them.
-func (s *Stack) Down(ctx context.Context) error {
-	s.destroying = true
-	defer func() { s.destroying = false }()
-	err := s.findStack(ctx)
-	if errors.Is(err, ErrNoStack) {
-		return s.confirmAbsent(ctx)
-	}
-	if err != nil {
-		return err
-	}
-	if err := s.CheckDockerContext(); err != nil {
-		return err
-	}
-	if err := s.CopyFiles(); err != nil {
-		return err
-	}
-	if err := s.RemoveStaleLocks(ctx); err != nil {
-		return err
-	}
-
-	st, err := s.ExportState(ctx)
-	if err != nil {
-		return err
-	}
-	if err := release.Check(s.name, st.LastDeployment().Version); err != nil {
-		return err
-	}
-	if err := s.checkMachine(ctx, st, "down"); err != nil {
-		return err
-	}
-	if !st.HasCluster() {
-		// Deleting an empty stack of the same name must not look as if the cluster had been deleted.
-		if _, err := s.checkNoOtherState(ctx, st.LastDeployment().Owner); err != nil {
-			return err
-		}
-	}
-
-	st, err = s.unprotect(ctx, st)
-	if err != nil {
-		return err
-	}
-	if err := s.checkNetworksUnused(ctx, st); err != nil {
-		return err
-	}
-	directories, err := s.recordDirectories(st)
-	if err != nil {
-		return err
-	}
-	advice, err := s.forgetUnreachableHosts(ctx, st)
-	if err != nil {
-		return err
-	}
-	defer fmt.Fprint(s.opts.Stderr, advice) // Print the advice last, after Pulumi's output.
-	if err := s.repair(ctx, st); err != nil {
-		return err
-	}
-
-	flags := noPromptFlags
-	if len(s.opts.PulumiFlags) == 0 {
-		// This target selects every resource. Without a target, Pulumi would finish by advising the user to
-		// remove the stack, which Down does itself.
-		flags = append(slices.Clip(flags), "--target", "**")
-	}
-	if err := s.runOperation(ctx, "destroy", flags...); err != nil {
-		if ctx.Err() != nil {
-			return err
-		}
-		// A container can have been attached since the check, and Pulumi's error would not name it.
-		return errors.Join(err, s.checkNetworksUnused(ctx, st))
-	}
-	if err := s.deleteDirectories(ctx, directories); err != nil {
-		return err
-	}
-	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "rm", "--yes", s.reference); err != nil {
-		return err
-	}
-	s.progress.Printf("Stack %s is deleted. Its file %s was kept.", s.name, project.StackFile(s.name))
-	// The selection is kept, because a repeated `warren down` would otherwise go on to another stack.
-	isSelected := s.name != project.FallbackStack && project.DefaultStack(ctx, s.root) == s.reference
-	if isSelected && len(project.Stacks(s.root)) > 1 {
-		s.progress.Printf("Commands without --stack still use stack %s, and `warren up` would create it again. "+
-			"To use another stack, run `warren pulumi stack select NAME`.", s.name)
-	}
-	return os.RemoveAll(s.workDir)
 }
 
 // selectStack selects the stack in Pulumi. It returns ErrNoStack if the stack does not exist.

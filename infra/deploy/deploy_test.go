@@ -227,58 +227,11 @@ func TestUpStopsAtAStateItCannotRead(t *testing.T) {
 	assert.NotContains(t, p.Calls(), "pulumi up")
 }
 
-func TestDownRemovesTheStackAndKeepsItsFile(t *testing.T) {
-	p := newProject(t, emptyState)
-	s, output := p.openWith("dev", Options{PulumiFlags: []string{"--diff"}})
-	require.NoError(t, s.Down(t.Context()), output)
-	assert.Regexp(t,
-		`pulumi destroy --stack dev --config-file \S+ project/\S+ --diff --yes --skip-preview --suppress-outputs\n`, p.Calls())
-	assert.NoFileExists(t, p.File("backend/stacks/dev"))
-	assert.Equal(t, "config: {warren:protect: false}\n", p.Read("Pulumi.dev.yaml"))
-	assert.NoDirExists(t, p.File(".warren/stacks/dev"))
-}
-
-func TestDownKeepsAStackThatIsNotDestroyed(t *testing.T) {
-	p := newProject(t, emptyState)
-	p.FakePulumi(`[[ $* != destroy* ]] || exit 4`)
-	s, _ := p.open("dev")
-	var exit *exec.ExitError
-	require.ErrorAs(t, s.Down(t.Context()), &exit)
-	assert.Equal(t, 4, exit.ExitCode())
-	assert.FileExists(t, p.File("backend/stacks/dev"))
-}
-
-func TestDownOfAMissingStackSucceeds(t *testing.T) {
-	p := newProject(t, emptyState)
-	s, output := p.open("gone")
-	require.NoError(t, s.Down(t.Context()))
-	assert.Equal(t, "There is no stack gone in file://"+p.File(".warren/state")+".\n", output.String())
-	assert.NoDirExists(t, p.File(".warren/stacks/gone"))
-}
-
-func TestDownKeepsAStackWhoseDestroyWasInterrupted(t *testing.T) {
-	p := newProject(t, emptyState)
-	p.FakePulumi(`if [[ $* == destroy* ]]; then
-	touch "$project/ready"
-	until [ -e "$project/interrupted" ]; do sleep 0.05; done
-fi`)
-	s, _ := p.open("dev")
-	ctx, interrupt := context.WithCancel(t.Context())
-	result := make(chan error, 1)
-	go func() { result <- s.Down(ctx) }()
-	p.waitForFile("ready")
-	interrupt()
-	p.Write("interrupted", "")
-	require.ErrorContains(t, <-result,
-		"`pulumi destroy` of stack dev may be incomplete: run the same command again")
-	assert.FileExists(t, p.File("backend/stacks/dev"))
-}
-
 // The terminal sends Ctrl-C to all of its foreground processes, including Pulumi. Forwarding SIGINT would
 // therefore deliver it to Pulumi twice.
-func TestDownForwardsOnlySIGTERM(t *testing.T) {
+func TestUpForwardsOnlySIGTERM(t *testing.T) {
 	p := newProject(t, emptyState)
-	p.FakePulumi(`if [[ $* == destroy* ]]; then
+	p.FakePulumi(`if [[ $* == "up "* ]]; then
 	trap 'echo interrupted >>"$project/signals"' INT
 	trap 'echo terminated >>"$project/signals"; exit 5' TERM
 	touch "$project/ready"
@@ -286,7 +239,7 @@ func TestDownForwardsOnlySIGTERM(t *testing.T) {
 fi`)
 	s, _ := p.open("dev")
 	result := make(chan error, 1)
-	go func() { result <- s.Down(context.WithoutCancel(t.Context())) }()
+	go func() { result <- s.Up(context.WithoutCancel(t.Context())) }()
 	p.waitForFile("ready")
 	self, err := os.FindProcess(os.Getpid())
 	require.NoError(t, err)
@@ -295,4 +248,20 @@ fi`)
 	var exit *exec.ExitError
 	require.ErrorAs(t, <-result, &exit)
 	assert.Equal(t, "terminated\n", p.Read("signals"))
+}
+
+func TestAnInterruptedDeploymentSaysHowToResume(t *testing.T) {
+	p := newProject(t, emptyState)
+	p.FakePulumi(`if [[ $* == "up "* ]]; then
+	touch "$project/ready"
+	until [ -e "$project/interrupted" ]; do sleep 0.05; done
+fi`)
+	s, _ := p.open("dev")
+	ctx, interrupt := context.WithCancel(t.Context())
+	result := make(chan error, 1)
+	go func() { result <- s.Up(ctx) }()
+	p.waitForFile("ready")
+	interrupt()
+	p.Write("interrupted", "")
+	require.ErrorContains(t, <-result, "`pulumi up` of stack dev may be incomplete: run the same command again")
 }

@@ -67,29 +67,7 @@ func (s *Stack) revertState(ctx context.Context, st pulumistate.State) error {
 	return err
 }
 
-// forgetUnreachableHosts removes the resources of unreachable hosts from the state, because a destroy would
-// otherwise fail on them and leave everything else in place. It returns advice for the operator on how to
-// remove these resources.
-func (s *Stack) forgetUnreachableHosts(ctx context.Context, st pulumistate.State) (advice string, err error) {
-	hosts := st.LastDeployment().Hosts
-	unreachable := preflight.Unreachable(ctx, hosts)
-	names := strings.Join(unreachable, " and host ")
-	switch len(unreachable) {
-	case 0:
-		return "", nil
-	case len(hosts):
-		return "", fmt.Errorf("no host of stack %s answers, so nothing can be removed: check the network to "+
-			"host %s", s.name, names)
-	}
-	forgotten, err := s.forgetHosts(ctx, st, unreachable)
-	if err != nil {
-		return "", err
-	}
-	s.progress.Printf("Host %s does not answer: nothing on it will be removed.", names)
-	return removalAdvice(unreachable, forgotten), nil
-}
-
-// ForgetHosts removes the hosts from the stack's state, and returns the resources that it removed.
+// forgetHosts removes the hosts from the stack's state, and returns the resources that it removed.
 func (s *Stack) forgetHosts(
 	ctx context.Context, st pulumistate.State, hosts []string,
 ) ([]pulumistate.Object, error) {

@@ -189,28 +189,21 @@ var withResourcesOnH3 = strings.NewReplacer(`{"urn": "urn:pulumi:dev::warren::N$
 func TestDownLeavesResourcesOnAnUnreachableHost(t *testing.T) {
 	state := withResourcesOnH3.Replace(threeHostState)
 	for _, host := range []string{"unix:///nosuch1", "unix:///nosuch2"} {
-		state = strings.ReplaceAll(state, host, startEngine(t, http.StatusOK))
+		state = strings.ReplaceAll(state, host, fakeproject.StartEngineWithVolumes(t, ""))
 	}
 	p := newProject(t, state)
-	p.FakePulumi(`case "$*" in
-"stack import "*) cat >"$project/state.json" ;;
-destroy*) echo "Resources: 3 deleted" ;;
-esac`)
 	s, output := p.open("dev")
 	require.NoError(t, s.Down(t.Context()), output)
-	assert.Regexp(t, `(?s)stack import .*pulumi destroy `, p.Calls())
-	assert.NotContains(t, p.Read("state.json"), "engine-h3")
-	assert.Contains(t, p.Read("state.json"), "engine-h1")
 	assert.NoFileExists(t, p.File("backend/stacks/dev"))
-	_, after, _ := strings.Cut(output.String(), "Resources: 3 deleted\n")
-	assert.Equal(t, `Stack dev is deleted. Its file Pulumi.dev.yaml was kept.
+	assert.Equal(t, `Deleting the containers, volumes and networks of stack dev.
+Stack dev is deleted. Its file Pulumi.dev.yaml was kept.
 
 Host h3 did not answer. The stack's resources on it remain, and its containers start again with the host.
 To remove them, run on that host:
     docker rm -f container3 join3
     docker volume rm data3
     docker network rm warren-dev
-`, after)
+`, output.String())
 }
 
 func TestDownNeedsAReachableHost(t *testing.T) {
@@ -218,14 +211,14 @@ func TestDownNeedsAReachableHost(t *testing.T) {
 	s, _ := p.open("dev")
 	require.ErrorContains(t, s.Down(t.Context()),
 		"no host of stack dev answers, so nothing can be removed: check the network to host h1 and host h2")
-	assert.NotContains(t, p.Calls(), "pulumi destroy")
+	assert.NotContains(t, p.Calls(), "stack rm")
 	assert.NotContains(t, p.Calls(), "stack import")
 	assert.FileExists(t, p.File("backend/stacks/dev"))
 }
 
 // When a host does not respond during a deployment, its Docker provider is given the placeholder address
-// topology.UnreachableEngine. Down must put the real address back before it destroys the stack.
-func TestDownReachesAHostThatWasUnreachableDuringTheLastDeployment(t *testing.T) {
+// topology.UnreachableEngine. Up must put the real address back, because the host may be leaving.
+func TestARepairReachesAHostThatWasUnreachableDuringTheLastDeployment(t *testing.T) {
 	engine := startEngine(t, http.StatusOK)
 	p := newProject(t, fmt.Sprintf(`{"deployment": {"resources": [
 		{"urn": "urn:pulumi:dev::warren::pulumi:pulumi:Stack::warren-dev", "type": "pulumi:pulumi:Stack",
@@ -234,8 +227,8 @@ func TestDownReachesAHostThatWasUnreachableDuringTheLastDeployment(t *testing.T)
 			"inputs": {"host": %q}, "outputs": {"host": %[2]q}}]}}`, engine, topology.UnreachableEngine))
 	p.FakePulumi(`[[ $* != "stack import "* ]] || cat >"$project/state.json"`)
 	s, output := p.open("dev")
-	require.NoError(t, s.Down(t.Context()), output)
-	assert.Regexp(t, `(?s)stack import .*pulumi destroy `, p.Calls())
+	require.NoError(t, s.repair(t.Context(), p.state(s)), output)
+	assert.Contains(t, p.Calls(), "stack import")
 	assert.NotContains(t, p.Read("state.json"), topology.UnreachableEngine)
 }
 

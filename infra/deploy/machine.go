@@ -19,7 +19,7 @@ import (
 )
 
 // The Pulumi program also performs the checks in this file. They are repeated here because the program does
-// not run during a refresh or a destroy.
+// not run during a refresh or a deletion.
 
 // CheckDockerContext returns an error if a Docker context is selected, because Pulumi's Docker provider
 // would use it.

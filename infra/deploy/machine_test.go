@@ -50,20 +50,20 @@ func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
 			err := s.Down(t.Context())
 			if c.wantErr != "" {
 				require.ErrorContains(t, err, c.wantErr)
-				assert.NotContains(t, p.Calls(), "pulumi destroy")
+				assert.NotContains(t, p.Calls(), "pulumi stack rm")
 				output, err := p.up(Options{Lost: c.lost})
 				require.Error(t, err)
 				assert.Contains(t, output, strings.Replace(c.wantErr, "warren down", "warren up", 1))
 				return
 			}
 			require.NoError(t, err, output)
-			assert.Contains(t, p.Calls(), "pulumi destroy")
+			assert.Contains(t, p.Calls(), "pulumi stack rm")
 			assert.NotContains(t, p.Calls(), "--lost")
 		})
 	}
 }
 
-// A `warren down` that is killed may have deleted the last volume without recording that in the state. The
+// A `pulumi destroy` that is killed may have deleted the last volume without recording that in the state. The
 // next run finds an engine without volumes, and must not conclude that it is on the wrong machine.
 func TestDownResumesAfterBeingKilled(t *testing.T) {
 	t.Setenv(topology.LostVariable, "")
@@ -109,7 +109,7 @@ func TestDockerContextIsRefusedBeforePulumiUsesIt(t *testing.T) {
 			output, err := p.up(Options{})
 			require.Error(t, err)
 			assert.Contains(t, output, c.remedy)
-			assert.NotRegexp(t, "pulumi (refresh|destroy|up)", p.Calls())
+			assert.NotRegexp(t, "pulumi (refresh|stack rm|up)", p.Calls())
 		})
 	}
 }

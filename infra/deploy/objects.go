@@ -32,7 +32,7 @@ func (s *Stack) reachableEngines(ctx context.Context, hosts []topology.Host) ([]
 }
 
 // checkNetworksUnused returns an error if a running container that does not belong to the stack is attached
-// to one of the stack's networks. Pulumi would delete the cluster, and then fail to remove that network.
+// to one of the stack's networks. That network could not be removed with the rest of the cluster.
 func (s *Stack) checkNetworksUnused(ctx context.Context, st pulumistate.State) error {
 	if len(st.OfType(pulumistate.NetworkType)) == 0 {
 		return nil

@@ -25,7 +25,7 @@ func TestAFlagDoesNotLiftTheProtection(t *testing.T) {
 	}
 }
 
-func TestDestroyNeedsProtectFalseInTheStackFile(t *testing.T) {
+func TestDownNeedsProtectFalseInTheStackFile(t *testing.T) {
 	// Each key is the content of the stack file. "flase" is misspelled on purpose: an invalid value must not
 	// lift the protection.
 	for stackFileText, wantRefusal := range map[string]bool{
@@ -34,15 +34,14 @@ func TestDestroyNeedsProtectFalseInTheStackFile(t *testing.T) {
 	} {
 		p := newProject(t, protectedState)
 		p.Write("Pulumi.dev.yaml", stackFileText)
-		s, _ := p.open("dev")
-		state := p.state(s)
-		_, err := s.unprotect(t.Context(), state)
+		s, _ := p.openWith("dev", Options{Lost: true})
+		err := s.Down(t.Context())
 		if wantRefusal {
 			assert.ErrorContains(t, err, "write `warren:protect: false` into Pulumi.dev.yaml", stackFileText)
-			assert.NotContains(t, p.Calls(), "unprotect", stackFileText)
+			assert.NotContains(t, p.Calls(), "stack rm", stackFileText)
 		} else {
 			assert.NoError(t, err, stackFileText)
-			assert.Contains(t, p.Calls(), "state unprotect --yes --stack dev guard\n", stackFileText)
+			assert.Contains(t, p.Calls(), "stack rm --yes dev --force\n", stackFileText)
 		}
 	}
 }

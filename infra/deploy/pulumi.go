@@ -80,7 +80,7 @@ func (s *Stack) Addresses() (outputs topology.Outputs, err error) {
 	return outputs, err
 }
 
-// operationFlags returns the flags for `pulumi preview`, `up` and `destroy`.
+// operationFlags returns the flags for `pulumi preview` and `up`.
 func (s *Stack) operationFlags() []string {
 	flags := s.stackFlags()
 	for _, setting := range s.opts.Config {
@@ -89,7 +89,7 @@ func (s *Stack) operationFlags() []string {
 	return append(flags, s.opts.PulumiFlags...)
 }
 
-// runOperation runs `pulumi preview`, `up` or `destroy`, and shows its output to the user.
+// runOperation runs `pulumi preview` or `up`, and shows its output to the user.
 func (s *Stack) runOperation(ctx context.Context, verb string, flags ...string) error {
 	return s.runOperationTo(ctx, s.opts.Stdout, s.opts.Stderr, verb, flags...)
 }
@@ -107,14 +107,9 @@ func (s *Stack) runOperationTo(
 	command.Stderr = redacted
 	err := runToCompletion(command)
 	_ = redacted.Flush() // There is nowhere to report that standard error cannot be written.
-	// Pulumi exits successfully from an interrupted destroy, so the context is checked first.
 	if ctx.Err() != nil {
-		remedy := "run the same command again"
-		if verb == "destroy" {
-			remedy += ", or `warren up` to keep what is left"
-		}
-		return fmt.Errorf("%w: `pulumi %s` of stack %s may be incomplete: %s", context.Cause(ctx), verb, s.name,
-			remedy)
+		return fmt.Errorf("%w: `pulumi %s` of stack %s may be incomplete: run the same command again",
+			context.Cause(ctx), verb, s.name)
 	}
 	if err != nil {
 		if passphraseErr := project.PassphraseError(s.name, stderr.String()); passphraseErr != nil {

@@ -60,7 +60,7 @@ func (s *Stack) resolvePending(ctx context.Context, st pulumistate.State) (err e
 // restoreEngineAddresses puts the real addresses of Docker providers back into the state. A provider whose
 // host was unreachable during the last deployment has the placeholder [topology.UnreachableEngine] instead,
 // which is replaced if the host is reachable now. The Pulumi program restores the addresses too, but it
-// does not run during a destroy, and it does not declare the provider of a host that is being removed.
+// does not declare the provider of a host that is being removed.
 func (s *Stack) restoreEngineAddresses(ctx context.Context, st pulumistate.State) error {
 	hosts := st.LastDeployment().Hosts
 	changed := false
@@ -99,8 +99,8 @@ func isAdoptableNode(last preflight.LastDeployment, c container.Summary) bool {
 
 // removeOrphans removes the containers and networks that a killed run had started to create. That loses no
 // data. Volumes are kept, because they contain data, and because creating a volume that already exists
-// succeeds. A running node is only removed together with its stack. removeOrphans returns the names of the
-// hosts that it could not reach.
+// succeeds. A running node is never removed. removeOrphans returns the names of the hosts that it could not
+// reach.
 func (s *Stack) removeOrphans(ctx context.Context, st pulumistate.State) (unreachable []string, err error) {
 	hosts, unreachable, err := s.ReachableHosts(ctx)
 	if err != nil {
@@ -132,7 +132,7 @@ func (s *Stack) removeOrphansFrom(ctx context.Context, docker *engine.Client, st
 				continue
 			}
 			isNode := c.Labels[topology.LabelRole] == topology.RoleNode
-			if isNode && c.State == container.StateRunning && !s.destroying {
+			if isNode && c.State == container.StateRunning {
 				return fmt.Errorf("the last run on stack %s did not finish creating container %s%s, and it cannot be "+
 					"added to the state. It was not removed, because the cluster may need its node. Start any other "+
 					"nodes that are down, run `docker stop %[2]s`, and run this command again", s.name, name,

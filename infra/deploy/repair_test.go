@@ -113,7 +113,7 @@ func TestOnlyResourcesMissingFromTheStateAreRemoved(t *testing.T) {
 
 // The node that a killed run created may have joined the cluster and be serving clients by the time Pulumi
 // runs again. This node cannot be adopted, because the state has no outputs.
-func TestARunningNodeIsOnlyRemovedWithItsStack(t *testing.T) {
+func TestARunningNodeIsNotRemovedAsAnOrphan(t *testing.T) {
 	s, _ := newProject(t, emptyState).open("dev")
 	docker := &fakeEngine{
 		containers: map[string]string{"^/?warren-dev-rabbit1$": "c"},
@@ -124,10 +124,6 @@ func TestARunningNodeIsOnlyRemovedWithItsStack(t *testing.T) {
 	require.ErrorContains(t, s.removeOrphansFrom(t.Context(), docker.client(t), st),
 		"docker stop warren-dev-rabbit1")
 	assert.Empty(t, docker.events)
-
-	s.destroying = true
-	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), st))
-	assert.Equal(t, []string{"container c"}, docker.events)
 }
 
 // The containers of another clone have the same names as this stack's, and differ only in their owner

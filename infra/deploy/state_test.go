@@ -20,7 +20,7 @@ func TestDownKeepsAStateWithoutVolumes(t *testing.T) {
 	p.Write("Pulumi.dev.yaml", "config: {}")
 	s, _ = p.openWith("dev", Options{Lost: true})
 	require.ErrorContains(t, s.Down(t.Context()), "is protected")
-	assert.NotRegexp(t, "unprotect|destroy|stack rm", p.Calls())
+	assert.NotContains(t, p.Calls(), "stack rm")
 }
 
 func TestTheVolumeOfAKilledReplacementIsAdopted(t *testing.T) {

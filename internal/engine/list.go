@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/volume"
@@ -52,9 +53,12 @@ func (c *Client) RemoveVolume(ctx context.Context, name string) error {
 	return err
 }
 
-// RemoveNetwork removes a network that no container uses.
+// RemoveNetwork removes a network that no container uses. It succeeds if the network does not exist.
 func (c *Client) RemoveNetwork(ctx context.Context, name string) error {
 	_, err := c.NetworkRemove(ctx, name, client.NetworkRemoveOptions{})
+	if cerrdefs.IsNotFound(err) {
+		return nil
+	}
 	return err
 }
 

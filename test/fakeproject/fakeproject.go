@@ -56,9 +56,11 @@ project='` + p.Dir + `'
 echo "pulumi $*" >>"$project/calls"
 ` + script + `
 case "$*" in
-"stack select --stack "* | "stack --show-name --stack "*)
+"stack select --stack "* | "stack --show-name --stack "* | "stack export --stack "*)
 	[ -e "$project/backend/stacks/$4" ] || { echo "error: no stack named '$4' found" >&2; exit 255; }
 	;;
+esac
+case "$*" in
 "stack init "*) touch "$project/backend/stacks/$3"; echo "encryptionsalt: made here" >>"Pulumi.$3.yaml" ;;
 "stack export "*) cat "$project/state.json" ;;
 "stack rm "*) rm "$project/backend/stacks/$4" "Pulumi.$4.yaml" ;;

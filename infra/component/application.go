@@ -199,6 +199,7 @@ func (d *deployment) planApplication(ctx *pulumi.Context, state *live.State, rea
 		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
 	d.itemsToValidate = diff.ItemsToDeclare()
+	d.liveDefinitions = state
 	d.knownDefinitions = []*definitions.Application{desired, state.Actual}
 	transition := definitions.NewTransition(state.Actual, desired, diff, d.prune)
 	if err := warn(transition.Warnings(d.Topology.Series)...); err != nil {
@@ -292,11 +293,15 @@ func (d *deployment) declareApplication(
 	name := d.name(topology.ApplicationResource)
 	changeCount := english.Plural(len(d.changes), "change")
 	apply, err := ctx.RegisterResourceHook("declare-"+name, func(*pulumi.ResourceHookArgs) error {
-		if err := d.applyApplication(d.waitCtx, showProgress(ctx)); err != nil {
+		step := d.applyApplication
+		if ctx.DryRun() {
+			step = d.validateApplication
+		}
+		if err := step(d.waitCtx, showProgress(ctx)); err != nil {
 			return d.fail(ctx, d.cluster, err)
 		}
 		return nil
-	}, nil)
+	}, &pulumi.ResourceHookOptions{OnDryRun: true})
 	if err != nil {
 		return nil, err
 	}
@@ -423,7 +428,7 @@ func (d *deployment) newNodeClient(user, password string) nodeClient {
 	c := nodeClient{deployment: d, user: user, password: password, nodes: d.outputs.Nodes}
 	c.client = rabbitmq.New(rabbitmq.Config{
 		Username: user, Password: password, Timeout: reportInterval, ListTimeout: time.Minute,
-		Tools: nodeTools{d},
+		Tools: nodeTools{d}, NodesUseTLS: d.Topology.HasTLS(),
 		// Address each node by its host name, without TLS. The transport below does the tunneling.
 		Locate: func(host string, _ int) (string, bool, error) { return host, false, nil },
 		Transport: &http.Transport{

@@ -93,6 +93,10 @@ type deployment struct {
 	// changed. knownDefinitions contains other definitions that those items may refer to.
 	itemsToValidate  []definitions.Item
 	knownDefinitions []*definitions.Application
+	// liveDefinitions is what the cluster has before this deployment. It is nil if that is unknown.
+	liveDefinitions *live.State
+	// hasNewSettings is true once Pulumi has decided to create a node template.
+	hasNewSettings atomic.Bool
 	// earlierPassword returns the password that earlier deployments have generated for a user. It is nil if
 	// that is unknown.
 	earlierPassword func(user string) string

@@ -13,6 +13,7 @@ import (
 
 	"warren/definitions/live"
 	"warren/internal/engine"
+	"warren/internal/progress"
 	"warren/internal/tempnode"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -48,7 +49,10 @@ func (h *dockerHost) newTemplate(ctx *pulumi.Context, name string) (*docker.Cont
 	container.Tmpfs = tmpfs
 	container.Labels = h.containerLabels(topology.RoleTemplate,
 		h.Live.TemplateGeneration(h.Topology, h.host), nil)
-	return h.newStoppedContainer(ctx, name, container, nil, h.resourceOpts...)
+	return h.newStoppedContainer(ctx, name, container, func() error {
+		h.hasNewSettings.Store(true)
+		return nil
+	}, h.resourceOpts...)
 }
 
 // validate boots a temporary node with the new settings on the host of a.node, unless some node has already
@@ -94,4 +98,17 @@ func (a nodeArgs) validateSettings(ctx context.Context, pulumiCtx *pulumi.Contex
 		return errors.New("From the end of its log:\n    " + strings.Join(relevantLines(settingsErr.Log), "\n    "))
 	}
 	return err
+}
+
+// validateApplication has RabbitMQ validate the changed definitions during a preview. It leaves that to the
+// deployment if the nodes get new settings, such as a plugin, because no container has these yet.
+func (d *deployment) validateApplication(ctx context.Context, report progress.Func) error {
+	if d.liveDefinitions == nil || d.hasNewSettings.Load() {
+		return nil
+	}
+	validator := live.Validator{
+		Engines: d.Engines, Stack: d.Topology.QualifiedStack(),
+		OnStart: func() { report.Printf("Validating the definitions on a temporary node.") },
+	}
+	return d.liveDefinitions.Validate(ctx, validator, d.itemsToValidate, d.knownDefinitions...)
 }

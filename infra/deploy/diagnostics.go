@@ -15,7 +15,7 @@ var (
 	// diagnosticPrefix matches what Pulumi puts in front of a message from the program.
 	diagnosticPrefix = regexp.MustCompile(`^((warning|error): )?((before|after) hook "[^"]*" failed: )?`)
 	// verdict matches the errors with which Pulumi only says that something else has failed.
-	verdict = regexp.MustCompile(`^(update|preview) (failed|canceled)$`)
+	verdict = regexp.MustCompile(`^(update|preview) (failed|canceled)$|desc = resource monitor shut down`)
 )
 
 // diagnosticText returns the message of one of Pulumi's diagnostics, as a user of the warren command needs

@@ -142,6 +142,11 @@ func TestTheReasonForAFailureIsGivenOnce(t *testing.T) {
 				failure("", "it crashed. Run `pulumi up` again") + failure("", "update failed"),
 			want: "the deployment of stack dev failed:\nit crashed. Run `warren up` again",
 		},
+		"a failure that ends the wait of another resource": {
+			events: failure("", "the queue is invalid") + failure("", "waiting for RPCs: rpc error: code = "+
+				"Unavailable desc = resource monitor shut down while waiting on step's done channel"),
+			want: "stack dev cannot be deployed, and nothing was changed:\nthe queue is invalid",
+		},
 		"a refusal in a hook": {
 			events: begin + failure(container, `before hook "make-way-for-rabbit1" failed: rabbit1 has messages`),
 			want:   "the deployment of stack dev failed:\nrabbit1 has messages",

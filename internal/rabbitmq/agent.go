@@ -53,9 +53,11 @@ type agentNetwork struct {
 }
 
 func (n agentNetwork) client(cookie string, tools Tools) *Client {
+	_, tlsErr := os.Stat(topology.TLSPath)
 	return New(Config{
 		Username: topology.AgentUsername, Password: topology.Secrets{ErlangCookie: cookie}.AgentPassword(),
-		Locate: n.locate, Tools: tools, Timeout: agentTimeout, ListTimeout: agentListTimeout,
+		NodesUseTLS: tlsErr == nil, Locate: n.locate, Tools: tools,
+		Timeout: agentTimeout, ListTimeout: agentListTimeout,
 		Transport: &http.Transport{
 			DialContext: n.dial, DialTLSContext: n.dialTLS,
 			MaxIdleConnsPerHost: Concurrency, IdleConnTimeout: time.Minute,

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"warren/internal/rabbitmq/erlang"
-	"warren/topology"
 )
 
 // call calls a function of warren_node.erl on a node, and decodes the return value into result unless
@@ -22,8 +21,8 @@ func (c *Client) Evaluator(node string) erlang.Evaluator {
 
 // QuickEvaluator is like [Client.Evaluator] for calls that do no harm if they run twice. It first tries
 // erl_call, which does not have to start an Erlang VM, but cannot connect if the nodes of a stack use TLS.
-func (c *Client) QuickEvaluator(node string, stack topology.Outputs) erlang.Evaluator {
-	if stack.HasTLS() {
+func (c *Client) QuickEvaluator(node string) erlang.Evaluator {
+	if c.config.NodesUseTLS {
 		return c.Evaluator(node)
 	}
 	return func(ctx context.Context, script string) (string, error) {

@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/rabbitmq"
-	"warren/topology"
 )
 
 func TestQuorumGroups(t *testing.T) {
@@ -99,17 +98,17 @@ func TestQuickEvaluatorFallsBackOnRabbitmqctl(t *testing.T) {
 	const answer, ctl = "warren-answer:e30=", rabbitmq.CTL
 	for name, test := range map[string]struct {
 		outputs map[string]string
-		url     string
+		tls     bool
 		want    []string
 	}{
 		"answer":    {outputs: map[string]string{"erl_call": answer}, want: []string{"erl_call"}},
 		"no answer": {outputs: map[string]string{"erl_call": "", ctl: answer}, want: []string{"erl_call", ctl}},
 		"missing":   {outputs: map[string]string{ctl: answer}, want: []string{"erl_call", ctl}},
-		"TLS":       {outputs: map[string]string{ctl: answer}, url: "https://host", want: []string{ctl}},
+		"TLS":       {outputs: map[string]string{ctl: answer}, tls: true, want: []string{ctl}},
 	} {
 		tools := &scriptedTools{outputs: test.outputs}
-		client := rabbitmq.New(rabbitmq.Config{Tools: tools})
-		evaluate := client.QuickEvaluator("rabbit@a", topology.Outputs{ManagementURL: test.url})
+		client := rabbitmq.New(rabbitmq.Config{Tools: tools, NodesUseTLS: test.tls})
+		evaluate := client.QuickEvaluator("rabbit@a")
 		output, err := evaluate(t.Context(), "ok.")
 		require.NoError(t, err, name)
 		assert.Equal(t, answer, output, name)

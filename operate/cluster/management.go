@@ -34,8 +34,8 @@ func (c *Cluster) RabbitMQ() *rabbitmq.Client { return c.rabbit }
 func (c *Cluster) newRabbitMQ() *rabbitmq.Client {
 	return rabbitmq.New(rabbitmq.Config{
 		Username: c.outputs.Username, Password: c.outputs.Password, Locate: c.managementAddress,
-		Transport: c.transport,
-		Tools:     containerTools{c}, Timeout: RequestTimeout, ListTimeout: listTimeout,
+		Transport: c.transport, NodesUseTLS: c.outputs.HasTLS(),
+		Tools: containerTools{c}, Timeout: RequestTimeout, ListTimeout: listTimeout,
 	})
 }
 

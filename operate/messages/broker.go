@@ -41,7 +41,7 @@ func OnCluster(c *cluster.Cluster) *Broker {
 			// Rotate the list, so that the next connection starts with the node after this one.
 			b.nodes = slices.Concat(b.nodes[1:], b.nodes[:1])
 			// A listener that nobody connects to ends by itself.
-			evaluate := c.RabbitMQ().QuickEvaluator(node.NodeName, c.Outputs())
+			evaluate := c.RabbitMQ().QuickEvaluator(node.NodeName)
 			return openSession(ctx, c.DockerOn(node.Host), node.Container, evaluate)
 		})
 	}

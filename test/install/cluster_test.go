@@ -69,10 +69,12 @@ func TestProjectCreatedByInit(t *testing.T) {
 		"queues": [{"name": "odd", "arguments": {"x-expires": 0}}]}`), 0o600))
 	u.MustFail("imported.yaml was written, but needs corrections", "warren", "import", "export.json")
 	u.Edit(file, "warren:application: app.yaml", "warren:application: [app.yaml, imported.yaml]")
-	output, err := u.Try("warren", "up")
-	require.Error(t, err)
-	assert.Regexp(t, `imported.yaml:\d+: policy p in vhost / is rejected by RabbitMQ`, output)
-	assert.Regexp(t, `imported.yaml:\d+: queue odd in vhost / is rejected by RabbitMQ.*x-expires`, output)
+	for _, command := range []string{"preview", "up"} {
+		output, err := u.Try("warren", command)
+		require.Error(t, err, command)
+		assert.Regexp(t, `imported.yaml:\d+: policy p in vhost / is rejected by RabbitMQ`, output)
+		assert.Regexp(t, `imported.yaml:\d+: queue odd in vhost / is rejected by RabbitMQ.*x-expires`, output)
+	}
 	assert.NotContains(t, u.Run("warren", "export", "definitions"), "fine")
 	assert.Contains(t, u.Run("warren", "output", "users"), "old:plain@")
 	u.Edit(file, "[app.yaml, imported.yaml]", "app.yaml")

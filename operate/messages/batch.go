@@ -27,6 +27,16 @@ func (item *batchItem) keep(format string, args ...any) {
 	item.targets = nil
 }
 
+// origin is the queue and the routing keys with which a message claims to have been dead-lettered.
+type origin struct {
+	queue       rabbitmq.QueueName
+	routingKeys string
+}
+
+func (item *batchItem) origin() origin {
+	return origin{item.queue, fmt.Sprintf("%q", item.edit.RoutingKeys)}
+}
+
 // processBatch makes a decision for each pending message, publishes the messages to their destinations, and
 // then acknowledges them in the source. After an error, the unfinished messages remain pending.
 func (r *transferRun) processBatch(ctx context.Context) error {
@@ -135,14 +145,16 @@ func (item *batchItem) setDestination(q *Queue) {
 // route asks RabbitMQ which queues a message would reach if item.queue dead-lettered it. It does so for two
 // kinds of message. For an expired message, these queues become its targets. A message that is being sent
 // back claims in its x-death header that item.queue dead-lettered it. That can only be true if these queues
-// include the source, so otherwise the message stays in the source.
+// include the source, so otherwise the message stays in the source. A proven origin is not asked about again.
+// A headers exchange may route its messages differently, but whoever forges x-death can set those headers too.
 func (r *transferRun) route(ctx context.Context, batch []*batchItem, queues queueSet) error {
 	var routed []*batchItem
 	var edits []edit
 	// blobs contains the messages in RabbitMQ's internal format, in the same order as edits.
 	var blobs [][]byte
 	for _, item := range batch {
-		if item.action != expire && item.action != sendBack {
+		isUnproven := item.action == sendBack && !r.provenOrigins[item.origin()]
+		if item.action != expire && !isUnproven {
 			continue
 		}
 		deadLetterEdit := item.edit
@@ -167,9 +179,14 @@ func (r *transferRun) route(ctx context.Context, batch []*batchItem, queues queu
 	if len(response.Routes) != len(routed) {
 		return errors.New("the node did not return a route for every message")
 	}
+	if r.provenOrigins == nil || len(r.provenOrigins) > maxBatch {
+		r.provenOrigins = map[origin]bool{}
+	}
 	for i, item := range routed {
 		if item.action == sendBack {
-			if !slices.Contains(response.Routes[i], r.Queue.Name) {
+			if slices.Contains(response.Routes[i], r.Queue.Name) {
+				r.provenOrigins[item.origin()] = true
+			} else {
 				item.keep("their x-death header names %s, which does not dead-letter them into this queue",
 					describeName(item.queue))
 			}

@@ -137,6 +137,8 @@ type transferRun struct {
 	batchSize int
 	// pending contains the messages that have been read but not yet processed.
 	pending []Message
+	// provenOrigins contains recent origins that RabbitMQ would dead-letter into the source.
+	provenOrigins map[origin]bool
 	// disconnectedAt is the last time that a connection was lost while it held messages.
 	disconnectedAt time.Time
 	// restarts counts the connections that were lost since the transfer last made progress. removedAtRestart

@@ -33,6 +33,10 @@
 -define(DELIVERY_TIMEOUT, 3000).
 %% No further messages are added to a response once it has reached this many bytes.
 -define(RESPONSE_BYTES, 16777216).
+%% The socket's buffer takes many messages with each system call.
+-define(READ_BYTES, 65536).
+%% The heap has room for the garbage of a batch. A smaller one would be collected dozens of times in each request.
+-define(HEAP_WORDS, 1000000).
 %% Milliseconds after which a receipt is deleted, which is 30 days.
 -define(RECEIPT_LIFETIME, 2592000000).
 -define(USER, <<"warren">>).
@@ -60,7 +64,8 @@
 %% listen starts a process that serves one connection, and returns the port and the token for that connection.
 listen(_) ->
     rabbit:is_running() orelse error(rabbitmq_is_not_running),
-    {ok, Listener} = gen_tcp:listen(0, [binary, {ip, {127, 0, 0, 1}}, {packet, 4}, {active, false}, {nodelay, true}]),
+    Options = [binary, {ip, {127, 0, 0, 1}}, {packet, 4}, {active, false}, {nodelay, true}, {buffer, ?READ_BYTES}],
+    {ok, Listener} = gen_tcp:listen(0, Options),
     {ok, Port} = inet:port(Listener),
     Token = binary:encode_hex(crypto:strong_rand_bytes(16)),
     Server = spawn(fun() -> accept(Listener, Token) end),
@@ -82,7 +87,8 @@ accept(Listener, Token) ->
 %% redeclared. The state cannot be reset within a process, because a quorum queue would treat new publishes
 %% as duplicates.
 serve_in_new_process(Socket) ->
-    Server = spawn(fun() -> serve(Socket, #session{queues = rabbit_queue_type:init()}) end),
+    Serve = fun() -> serve(Socket, #session{queues = rabbit_queue_type:init()}) end,
+    Server = spawn_opt(Serve, [{min_heap_size, ?HEAP_WORDS}, {min_bin_vheap_size, ?HEAP_WORDS}]),
     ok = gen_tcp:controlling_process(Socket, Server).
 
 %% serve handles requests. If the client disconnects or a request fails, it requeues the messages that it
@@ -600,11 +606,9 @@ forget_deliveries(Message) ->
 %% forget_deaths removes the dead-lettering history. RabbitMQ could otherwise conclude that the message is
 %% in a dead-letter cycle, and drop it.
 forget_deaths(Message) ->
-    Headers = [
-        <<"x-", Which/binary, "-death-", What/binary>>
-     || Which <- [<<"first">>, <<"last">>], What <- [<<"queue">>, <<"reason">>, <<"exchange">>]
-    ],
-    forget([deaths, <<"x-death">> | Headers], Message).
+    First = [<<"x-first-death-queue">>, <<"x-first-death-reason">>, <<"x-first-death-exchange">>],
+    Last = [<<"x-last-death-queue">>, <<"x-last-death-reason">>, <<"x-last-death-exchange">>],
+    forget([deaths, <<"x-death">> | First ++ Last], Message).
 
 %% forget removes annotations from a message container, or the corresponding headers from a basic_message.
 forget(Keys, #basic_message{} = Message) ->

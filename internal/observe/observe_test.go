@@ -462,6 +462,21 @@ func TestADrainedNodeInAClusterOfItsOwn(t *testing.T) {
 	assert.Equal(t, callsBefore, cluster.toolCalls, "the result must be cached")
 }
 
+// The first node of a new cluster has an ID before any node serves. A query would compete with a slow boot,
+// and hold up the observation until the boot is over.
+func TestABootingNodeWithAnotherClusterIDIsNotQueriedWithTool(t *testing.T) {
+	cluster := threeNodes()
+	cluster.members = cluster.members[:2]
+	cluster.stop(r3)
+	cluster.vmRunning[r3] = true
+	cluster.agents[r3] = peer.Status{Node: &peer.Node{Name: r3, HasData: true, ClusterID: "id-2", Booting: true}}
+	o := cluster.observer()
+	o.Observe(t.Context())
+	cluster.now = cluster.now.Add(bootGracePeriod)
+	assert.Equal(t, plan.Starting, thirdNodeState(o.Observe(t.Context())))
+	assert.Zero(t, cluster.toolCalls)
+}
+
 func TestAgentsReportVolumeContents(t *testing.T) {
 	cluster := &fakeObservedCluster{agents: map[string]peer.Status{
 		r1: {Phase: peer.Preparing, Node: &peer.Node{Name: r1, FreeDisk: 1000}},

@@ -291,7 +291,7 @@ func (o *Observer) classify(
 func (o *Observer) queryOtherCluster(ctx context.Context, p *probedNode) {
 	name := string(p.node.Name)
 	if !p.isListening() {
-		if p.VM && (o.closedForLong(p.node.Name) || o.silentForLong(p.node.Name)) {
+		if p.VM && !p.isBooting() && (o.closedForLong(p.node.Name) || o.silentForLong(p.node.Name)) {
 			o.querySelfReport(ctx, p)
 		}
 		return

@@ -146,7 +146,7 @@ func (item *batchItem) setDestination(q *Queue) {
 // kinds of message. For an expired message, these queues become its targets. A message that is being sent
 // back claims in its x-death header that item.queue dead-lettered it. That can only be true if these queues
 // include the source, so otherwise the message stays in the source. A proven origin is not asked about again.
-// A headers exchange may route its messages differently, but whoever forges x-death can set those headers too.
+// A headers exchange may route its messages differently, but a forger can set those headers as well.
 func (r *transferRun) route(ctx context.Context, batch []*batchItem, queues queueSet) error {
 	var routed []*batchItem
 	var edits []edit

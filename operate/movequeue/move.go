@@ -192,7 +192,7 @@ func (r *moveRun) declare(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	r.result.Changes = append(r.result.Changes, live.Result{ID: r.newQueue.ID, Outcome: live.Created})
-	return true, r.state.Refresh(ctx)
+	return true, nil
 }
 
 // removeNewQueue deletes the queue that this run declared, unless it has messages or consumers by now.

@@ -125,7 +125,7 @@ func comparisons() []comparison {
 		{name: "start", plain: "docker start and rebalance", limit: 2, measure: (*workbench).start},
 		{name: "move-queue", plain: shovel, input: ofMessages, limit: 1.25, measure: (*workbench).moveQueue},
 		{
-			name: "dead-letters-list", plain: "the management API", input: ofHead, limit: 2,
+			name: "dead-letters-list", plain: "pulumi stack output and the management API", input: ofHead, limit: 2,
 			measure: (*workbench).listDeadLetters,
 		},
 		{name: "dead-letters-resend", plain: shovel, input: ofMessages, limit: 1.25, measure: (*workbench).resend},

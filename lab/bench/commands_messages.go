@@ -224,7 +224,7 @@ func (w *workbench) listDeadLetters(ctx context.Context) (timing, error) {
 	isFull := func(l lane) func() error { return w.holds(ctx, l.dead(), w.size.messages) }
 	return compare(
 		thenCheck(isFull(warrenLane), expecting("bodyBase64", w.size.head(), warren)),
-		thenCheck(isFull(plainLane), inSteps(plain)))
+		thenCheck(isFull(plainLane), w.plainClient(ctx, plain)))
 }
 
 func (w *workbench) resend(ctx context.Context) (timing, error) {
@@ -276,7 +276,7 @@ func (w *workbench) produce(ctx context.Context) (timing, error) {
 		thenCheck(w.holds(ctx, plainLane.work(), w.size.messages), w.plainClient(ctx, plain)))
 }
 
-// plainClient returns the side of a client that, like Warren's, first gets its URL from the stack.
+// plainClient returns the side of a client that, like Warren's, first gets its credentials from the stack.
 func (w *workbench) plainClient(ctx context.Context, run func() error) side {
 	readURL := func() error {
 		_, err := w.plainOutput(ctx)()

@@ -59,7 +59,7 @@ type Message struct {
 	// position is the number of messages that precede this one in its source.
 	position int
 	// id identifies the message on the connection that read it, and stored is the message in RabbitMQ's
-	// internal format.
+	// internal format, or a reference to it that is valid until that connection reads the next batch.
 	id     int64
 	stored []byte
 	// metadataSize is the size of the message's metadata in bytes. All queue types except classic queues count

@@ -306,6 +306,8 @@ func (r *transferRun) readBatch(ctx context.Context) error {
 	}
 	var response struct{ Messages []messageFields }
 	fields := request{"queue": r.Queue, "count": count, "details": r.Details, "types": r.BeforeRemove != nil}
+	// A message stays on the node if only this connection needs it.
+	fields["references"] = r.To == r.From && !r.Details && r.BeforeRemove == nil
 	if !r.Details && len(r.Headers) > 0 {
 		fields["details"] = r.Headers
 	}

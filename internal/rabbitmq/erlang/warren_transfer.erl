@@ -55,6 +55,8 @@
     at_limit = #{},
     %% The held messages that the client has not received yet, newest first, as {Id, Message}.
     received = [],
+    %% The messages of the last batch, if their blobs only refer to them, as Id => Message.
+    referenced = #{},
     %% The publishes of the current request, as SequenceNumber => pending | confirmed | rejected.
     publishes = #{},
     %% The ID that the source queue assigned to the last message.
@@ -170,7 +172,8 @@ handle(<<"take">>, #{<<"queue">> := Name, <<"count">> := Count, <<"details">> :=
             _ -> Session
         end,
     {Batch, Rest} = split_batch(lists:reverse(Filled#session.received), Count, ?RESPONSE_BYTES, []),
-    Described = [describe_message(Id, Message, Details) || {Id, Message} <- Batch],
+    Referenced = maps:from_list([Entry || maps:get(<<"references">>, Request, false), Entry <- Batch]),
+    Described = [describe_message(Id, Message, encode(Id, Message, Referenced), Details) || {Id, Message} <- Batch],
     Blobs = lists:append([MessageBlobs || {_, MessageBlobs} <- Described]),
     Messages = [
         case Request of
@@ -179,9 +182,16 @@ handle(<<"take">>, #{<<"queue">> := Name, <<"count">> := Count, <<"details">> :=
         end
      || {{_, Message}, {Fields, _}} <- lists:zip(Batch, Described)
     ],
-    {#{messages => Messages}, Blobs, Filled#session{received = lists:reverse(Rest)}};
+    {#{messages => Messages}, Blobs, Filled#session{received = lists:reverse(Rest), referenced = Referenced}};
 handle(<<"rebuild">>, #{<<"messages">> := Saved}, Bodies, Session) ->
-    Rebuild = fun(Fields, Body) -> try describe_message(0, rebuild(Fields, Body), false) catch _:_ -> invalid end end,
+    Rebuild = fun(Fields, Body) ->
+        try
+            Message = rebuild(Fields, Body),
+            describe_message(0, Message, term_to_binary(Message), false)
+        catch
+            _:_ -> invalid
+        end
+    end,
     case lists:splitwith(fun(Result) -> Result =/= invalid end, lists:zipwith(Rebuild, Saved, Bodies)) of
         {Valid, []} -> {#{messages => [Fields || {Fields, _} <- Valid]}, [Blob || {_, [Blob]} <- Valid], Session};
         {Valid, _} -> {#{invalid => length(Valid)}, [], Session}
@@ -203,11 +213,11 @@ handle(<<"finish">>, _, [], Session) ->
     rabbit_queue_type:close((give_back(Session))#session.queues),
     finished;
 handle(<<"route">>, #{<<"edits">> := Edits}, Blobs, Session) ->
-    Routes = [route(edit(decode(Blob), Edit), Edit) || {Edit, Blob} <- lists:zip(Edits, Blobs)],
+    Routes = [route(edit(decode(Blob, Session), Edit), Edit) || {Edit, Blob} <- lists:zip(Edits, Blobs)],
     {#{routes => Routes}, [], Session};
 handle(<<"put">>, #{<<"publishes">> := Publishes} = Request, Blobs, Session) ->
     Messages = [
-        {queue_name(Name), edit(decode(Blob), Edit)}
+        {queue_name(Name), edit(decode(Blob, Session), Edit)}
      || {#{<<"queue">> := Name, <<"edit">> := Edit}, Blob} <- lists:zip(Publishes, Blobs)
     ],
     {Outcomes, Next} = put_messages(Messages, Session),
@@ -555,10 +565,21 @@ without_implied_route(stream, {resource, _, queue, Stream}, {mc, mc_amqp, _, #{x
 without_implied_route(_, _, Message) ->
     Message.
 
+%% encode returns the blob of a message. A message that will be put on this connection need not travel to the client
+%% and back, so its blob is only its ID.
+-spec encode(integer(), tuple(), #{integer() => tuple()}) -> binary().
+encode(Id, _, Referenced) when is_map_key(Id, Referenced) -> term_to_binary(Id);
+encode(_, Message, _) -> term_to_binary(Message).
+
 %% decode only accepts messages of known types. A blob can come from an archive, and RabbitMQ calls the
 %% module that is named in it.
-decode(Blob) ->
-    case binary_to_term(Blob) of
+decode(Blob, #session{referenced = Referenced}) ->
+    Decoded =
+        case binary_to_term(Blob) of
+            Id when is_integer(Id) -> maps:get(Id, Referenced);
+            Term -> Term
+        end,
+    case Decoded of
         #basic_message{content = Content} = Message ->
             %% A quorum queue only sees the expiration if the properties are decoded.
             Message#basic_message{content = rabbit_binary_parser:ensure_content_decoded(Content)};
@@ -662,27 +683,27 @@ update_properties(#basic_message{content = Content} = Message, Update) ->
 
 %%% Describing messages
 
-%% describe_message returns the fields of a message for the client, and its blobs: the message itself and, if
+%% describe_message returns the fields of a message for the client, and its blobs: that of the message and, if
 %% all details are wanted, its body. Details is a boolean, or the names of the only headers that are wanted.
-describe_message(Id, Message, Details) ->
+describe_message(Id, Message, Blob, Details) ->
     {MetadataSize, BodySize} = sizes(Message),
     Fields = maps:merge(annotations(Message), #{id => Id, size => BodySize, metadataSize => MetadataSize}),
     case Details of
         false ->
-            {Fields, [term_to_binary(Message)]};
+            {Fields, [Blob]};
         true ->
             {Properties, Body} = properties_and_body(amqp091_content(Message)),
             Headers = maps:get(headers, Properties, []),
             Shown = maps:map(fun(_, Value) -> json_value(Value) end, maps:remove(headers, Properties)),
             {Fields#{properties => Shown#{headers => json_field(table, Headers)}, death => last_death(Headers)},
-             [term_to_binary(Message), Body]};
+             [Blob, Body]};
         Names ->
             {Properties, _} = properties_and_body(amqp091_content(Message)),
             Headers = maps:get(headers, Properties, []),
             Wanted = [Header || {Name, _, _} = Header <- Headers, lists:member(Name, Names)],
             Shown = maps:map(fun(_, Value) -> json_value(Value) end, maps:with([message_id], Properties)),
             {Fields#{properties => Shown#{headers => json_field(table, Wanted)}, death => last_death(Headers)},
-             [term_to_binary(Message)]}
+             [Blob]}
     end.
 
 %% sizes returns the sizes of a message's metadata and of its body.
@@ -779,7 +800,7 @@ json_type(Type, _) -> Type.
 %% RabbitMQ can encode the message for a consumer.
 -spec rebuild(map(), binary()) -> tuple().
 rebuild(#{<<"storedBase64">> := Stored}, _) ->
-    Message = decode(base64:decode(Stored)),
+    Message = decode(base64:decode(Stored), #session{}),
     _ = properties_and_body(amqp091_content(Message)),
     Message;
 rebuild(#{<<"routingKeys">> := Keys} = Saved, Body) ->

@@ -81,7 +81,8 @@ type comparison struct {
 	// measure runs both sides once on a cluster that has all items, and checks their work. It is nil for the
 	// comparisons in which each side needs a cluster of its own.
 	measure func(*workbench, context.Context) (timing, error)
-	isQuick bool
+	// isRepeated is true if the comparison runs several times, and is judged by its median.
+	isRepeated bool
 }
 
 // timing is one measurement of a comparison.
@@ -102,7 +103,7 @@ func comparisons() []comparison {
 	quick := func(
 		name, plain string, limit float64, measure func(*workbench, context.Context) (timing, error),
 	) comparison {
-		return comparison{name: name, plain: plain, limit: limit, measure: measure, isQuick: true}
+		return comparison{name: name, plain: plain, limit: limit, measure: measure, isRepeated: true}
 	}
 	const export, unchanged, shovel = "export_definitions", "up without a change", "a shovel with confirms"
 	const client = "pulumi stack output and amqp091-go"
@@ -123,12 +124,18 @@ func comparisons() []comparison {
 		{name: "preview", plain: "pulumi preview --refresh", limit: 2, measure: (*workbench).preview},
 		{name: stopCommand, plain: "a quorum check, drain and docker stop", limit: 2, measure: (*workbench).stop},
 		{name: "start", plain: "docker start and rebalance", limit: 2, measure: (*workbench).start},
-		{name: "move-queue", plain: shovel, input: ofMessages, limit: 1.25, measure: (*workbench).moveQueue},
+		{
+			name: "move-queue", plain: shovel, input: ofMessages, limit: 1.25,
+			measure: (*workbench).moveQueue, isRepeated: true,
+		},
 		{
 			name: "dead-letters-list", plain: "pulumi stack output and the management API", input: ofHead, limit: 2,
 			measure: (*workbench).listDeadLetters,
 		},
-		{name: "dead-letters-resend", plain: shovel, input: ofMessages, limit: 1.25, measure: (*workbench).resend},
+		{
+			name: "dead-letters-resend", plain: shovel, input: ofMessages, limit: 1.25,
+			measure: (*workbench).resend, isRepeated: true,
+		},
 		{name: "consume", plain: client, input: ofMessages, limit: 2, measure: (*workbench).consume},
 		{name: "produce", plain: client, input: ofMessages, limit: 2, measure: (*workbench).produce},
 		{name: "backup", plain: "docker stop, cp and start", limit: 2, measure: (*workbench).backup},

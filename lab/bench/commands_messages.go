@@ -2,6 +2,7 @@ package bench
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -113,7 +114,7 @@ func (w *workbench) receive(ctx context.Context, q laneQueue, settle func(amqp.D
 		if err := channel.Qos(inFlight, 0, false); err != nil {
 			return err
 		}
-		deliveries, err := channel.Consume(q.name, "", false, false, false, false, nil)
+		deliveries, err := channel.Consume(q.name, q.name, false, false, false, false, nil)
 		if err != nil {
 			return err
 		}
@@ -126,9 +127,8 @@ func (w *workbench) receive(ctx context.Context, q laneQueue, settle func(amqp.D
 				return err
 			}
 		}
-		// The reply to this request shows that the node has received all settlements.
-		_, err = q.declare(channel)
-		return err
+		// The node holds back settlements while a quorum queue is busy, and would drop them with the channel.
+		return channel.Cancel(q.name, false)
 	})
 }
 
@@ -168,7 +168,14 @@ func (w *workbench) moveQueue(ctx context.Context) (timing, error) {
 	if err := w.enableShovels(ctx); err != nil {
 		return timing{}, err
 	}
-	if err := inBothLanes(func(l lane) error { return w.fill(ctx, l.old()) }); err != nil {
+	err := inBothLanes(func(l lane) error {
+		err := w.onChannel(ctx, func(channel *amqp.Channel) error {
+			_, err := channel.QueueDelete(l.work().name, false, false, false) // An earlier round has filled it.
+			return err
+		})
+		return errors.Join(err, w.fill(ctx, l.old()))
+	})
+	if err != nil {
 		return timing{}, err
 	}
 	from, to := warrenLane.old(), warrenLane.work()

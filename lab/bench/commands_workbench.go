@@ -153,7 +153,7 @@ func (w *workbench) compareOnCluster(ctx context.Context) error {
 
 func (w *workbench) measure(ctx context.Context, c comparison) error {
 	rounds := 1
-	if c.isQuick {
+	if c.isRepeated {
 		rounds = quickRounds
 	}
 	for range rounds {

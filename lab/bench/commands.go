@@ -21,8 +21,8 @@ var (
 const (
 	// growth is the ratio of the large size to the usual size.
 	growth = 10
-	// quickRounds is how often a command that takes about a second is measured in each repetition.
-	quickRounds = 3
+	// repeatedRounds is how often a command that is quick, or varies much, is measured in each repetition.
+	repeatedRounds = 3
 	// rowAgent is the row with the memory of the agents, which monitor all queues of the large size.
 	rowAgent    = "an agent"
 	stopCommand = "stop"

@@ -154,7 +154,7 @@ func (w *workbench) compareOnCluster(ctx context.Context) error {
 func (w *workbench) measure(ctx context.Context, c comparison) error {
 	rounds := 1
 	if c.isRepeated {
-		rounds = quickRounds
+		rounds = repeatedRounds
 	}
 	for range rounds {
 		t, err := c.measure(w, ctx)

@@ -75,6 +75,7 @@ func Stack(ctx context.Context, a *archive.Archive, target *Target, o Options) e
 	}
 
 	// Step 2: deploy the cluster on the filled volumes.
+	o.Progress.Printf("Deploying the cluster on the restored data.")
 	stored, err := target.deploy(ctx)
 	if err != nil {
 		return fmt.Errorf("%w\nThe data is restored, but the cluster is not complete. Fix the cause, and "+

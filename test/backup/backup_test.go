@@ -144,6 +144,9 @@ func (s *backupFixture) killWhen(shouldKill func(output string) bool, command ..
 	return <-exited != nil
 }
 
+// deploying is what a restore prints when it has filled the volumes.
+const deploying = "Deploying the cluster"
+
 // afterOutput returns a condition for killWhen. It becomes true after a random delay of up to maxDelay from
 // the moment when the output first contains text.
 func afterOutput(text string, maxDelay time.Duration) func(string) bool {
@@ -491,15 +494,15 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		for i := range 3 {
 			s.declare(i, fmt.Sprint("classic", i), classicArguments)
 		}
-		s.MustFail(`unavailable while their node is copied: "classic0"`, s.archiveCommand("backup", "second")...)
+		s.MustFail(`miss what is sent to them meanwhile: "classic0"`, s.archiveCommand("backup", "second")...)
 		l = s.backUpUnderTraffic("second", queues...)
 	})
 	s.destroyEverything()
 	s.step("a restore is killed", func() {
 		for _, killCondition := range []func(string) bool{
 			afterOutput("Unpacking", 300*time.Millisecond), afterOutput("Booting rabbit2", 8*time.Second),
-			afterOutput("Updating", time.Second), afterOutput("Updating", 10*time.Second),
-			afterOutput("Updating", 20*time.Second),
+			afterOutput(deploying, time.Second), afterOutput(deploying, 5*time.Second),
+			afterOutput(deploying, 10*time.Second),
 		} {
 			require.True(s.T, s.killWhen(killCondition, s.archiveCommand("restore", "second")...))
 		}
@@ -518,7 +521,7 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		// is refused. "asked", "beside", "left" and "again" are only the file names of the archives that the
 		// recoveries write.
 		require.True(s.T, s.killWhen(func(output string) bool {
-			if !strings.Contains(output, "Updating") {
+			if !strings.Contains(output, deploying) {
 				return false
 			}
 			s.MustFail("another restore or recovery of stack "+s.Stack,

@@ -177,8 +177,8 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	})
 	s.destroyEverything()
 	s.step("the whole stack", func() {
-		// Kill the first restore within a second after it has printed "Updating". The second restore resumes it.
-		require.True(s.T, s.killWhen(afterOutput("Updating", time.Second), s.archiveCommand("restore", "all")...))
+		// Kill the first restore within a second after it has begun to deploy. The second restore resumes it.
+		require.True(s.T, s.killWhen(afterOutput(deploying, time.Second), s.archiveCommand("restore", "all")...))
 		s.MustFail("is not finished", "warren", "up")
 		assert.Equal(s.T, want, s.outcomes(s.archiveCommand("restore", "all")...))
 		s.connect()
@@ -213,7 +213,7 @@ end).`
 //
 //cluster:long
 func TestMessagesOverALengthLimitAreKept(t *testing.T) {
-	const refusal = `These queues are over their limit: "full" in virtual host "/".`
+	const refusal = `over the length limit of "full" in virtual host "/".`
 	s := newBackupFixture(t, 3)
 	arguments := maps.Clone(classicArguments)
 	arguments["x-overflow"] = "reject-publish"

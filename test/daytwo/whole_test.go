@@ -144,7 +144,7 @@ func testStopAllChecksLimits(t *testing.T, s *sharedStack) {
 
 	_, err = maintenance.Maintenance{Cluster: s.c}.StopAll(t.Context(),
 		maintenance.StopOptions{Confirm: func(string) error { return nil }})
-	require.ErrorContains(t, err, `over their limit: "full"`)
+	require.ErrorContains(t, err, `1 message over the length limit of "full"`)
 }
 
 func testStoppedReplicasAndVHost(t *testing.T, s *sharedStack) {

@@ -67,7 +67,9 @@ func checkDelayedJobs(u *usertest.User) {
 		"unsafe: is a quorum queue that can expire while it contains delayed messages")
 	// Without --yes, a backup must refuse to run while a delay queue may dead-letter messages to a classic
 	// queue.
-	u.MustFail(`such as retries that become due: "jobs" in /.`, "warren", "backup", "asked.warren")
+	question, err := u.Try("warren", "backup", "asked.warren")
+	require.Error(u.T, err, question)
+	assert.Regexp(u.T, `miss what is sent to them meanwhile: .*"jobs"`, question)
 	for _, queue := range []string{"unsafe", "delay", "jobs"} {
 		_, err := channel.QueueDelete(queue, false, false, false)
 		require.NoError(u.T, err)

@@ -292,24 +292,16 @@ func (d *deployment) declareApplication(
 ) (*pulumi.Stash, error) {
 	name := d.name(topology.ApplicationResource)
 	changeCount := english.Plural(len(d.changes), "change")
-	apply, err := ctx.RegisterResourceHook("declare-"+name, func(*pulumi.ResourceHookArgs) error {
-		step := d.applyApplication
-		if ctx.DryRun() {
-			step = d.validateApplication
-		}
-		if err := step(d.waitCtx, showProgress(ctx)); err != nil {
-			return d.fail(ctx, d.cluster, err)
-		}
-		return nil
-	}, &pulumi.ResourceHookOptions{OnDryRun: true})
-	if err != nil {
-		return nil, err
-	}
-	hooks := []*pulumi.ResourceHook{apply}
-	option := pulumi.ResourceHooks(&pulumi.ResourceHookBinding{BeforeCreate: hooks, BeforeUpdate: hooks})
 	// The value contains the current time, so it must be ignored if there is nothing to apply.
-	if len(d.changes) == 0 {
-		option = pulumi.IgnoreChanges([]string{"input"})
+	option := pulumi.IgnoreChanges([]string{"input"})
+	// Pulumi only waits for the registration of a hook that is used, so an unused one could outlive the program.
+	if len(d.changes) > 0 {
+		apply, err := d.registerApplyHook(ctx, "declare-"+name)
+		if err != nil {
+			return nil, err
+		}
+		hooks := []*pulumi.ResourceHook{apply}
+		option = pulumi.ResourceHooks(&pulumi.ResourceHookBinding{BeforeCreate: hooks, BeforeUpdate: hooks})
 	}
 	summary := pulumi.String(changeCount + " at " + time.Now().Format(time.RFC3339))
 	stash, err := pulumi.NewStash(ctx, name, &pulumi.StashArgs{Input: summary}, option, pulumi.Parent(d.cluster),
@@ -325,6 +317,20 @@ func (d *deployment) declareApplication(
 		})
 	}
 	return stash, nil
+}
+
+// registerApplyHook registers the hook that applies the definitions, or validates them in a preview.
+func (d *deployment) registerApplyHook(ctx *pulumi.Context, name string) (*pulumi.ResourceHook, error) {
+	return ctx.RegisterResourceHook(name, func(*pulumi.ResourceHookArgs) error {
+		step := d.applyApplication
+		if ctx.DryRun() {
+			step = d.validateApplication
+		}
+		if err := step(d.waitCtx, showProgress(ctx)); err != nil {
+			return d.fail(ctx, d.cluster, err)
+		}
+		return nil
+	}, &pulumi.ResourceHookOptions{OnDryRun: true})
 }
 
 // applyOptions returns the options with which the definitions are both checked and applied.

@@ -156,7 +156,7 @@ journey-images:
 
 .PHONY: test-integration
 test-integration: ## run the other required tests, which need root and some Debian packages
-	@$(MAKE) --no-print-directory --keep-going agent-race cluster-tests
+	@$(MAKE) --no-print-directory --keep-going unit-race cluster-tests
 
 .PHONY: vet-macos
 vet-macos: ## check that all code and tests also compile for macOS
@@ -169,12 +169,6 @@ unit-strict: tools ## run the unit tests in full, including those that need root
 	@WARREN_TEST_STRICT=1 go test -vet=off ./...
 	@go -C clients test -vet=off ./...
 
-.PHONY: agent-race
-agent-race: ## run the unit tests of the agent and the Go client with the race detector
-	$(call heading,The agent and the Go client with the race detector)
-	@CGO_ENABLED=1 go test -race -vet=off -short ./agent/...
-	@CGO_ENABLED=1 go -C clients test -race -vet=off -short ./...
-
 .PHONY: unit-race
 unit-race: tools ## run all unit tests with the race detector, which needs a C compiler
 	$(call heading,Unit tests with the race detector)
@@ -183,15 +177,17 @@ unit-race: tools ## run all unit tests with the race detector, which needs a C c
 	done; exit $$status
 
 .PHONY: cluster-tests
-cluster-tests: ## run the short tier of the tests on real clusters
+cluster-tests: integration-images tools ## run the short tier of the tests on real clusters
 	$(call heading,Cluster tests)
-	@images/build $(INTEGRATION_IMAGES)
-	@tools/install
 	@tools/cluster-tests
 
+.PHONY: integration-images
+integration-images:
+	@images/build $(INTEGRATION_IMAGES)
+
 .PHONY: test-faults
-test-faults: ## run all long tests, which takes many hours: races, macOS, models, the long suite, and all alerts
-	@$(MAKE) --no-print-directory --keep-going unit-race vet-macos model-tests long-suite alert-tests
+test-faults: ## run all long tests, which takes many hours: macOS, models, the long suite, and all alerts
+	@$(MAKE) --no-print-directory --keep-going vet-macos model-tests long-suite alert-tests
 
 .PHONY: model-tests
 model-tests: ## run many random schedules against the models of the planner and the client

@@ -44,7 +44,10 @@ type size struct {
 	backlog, unacknowledged, deadLetters int
 }
 
-// TestBusyClusterSmall has everything that the next three tests have, in numbers that fit the short tier.
+// TestBusyClusterSmall has everything that the next three tests have, in numbers that fit the short tier. Its
+// applications keep one core busy. On two cores, another stack beside it would overload the cluster.
+//
+//cluster:alone
 func TestBusyClusterSmall(t *testing.T) {
 	testBusyCluster(t, size{
 		tenants: 3, channelsPerTenant: 50, subscribers: 20, devices: 200,
@@ -129,7 +132,10 @@ func testBusyCluster(t *testing.T, s size) {
 		},
 	}.Do(t.Context(), func() error {
 		o.inspect()
-		o.maintain()
+		// The short tier leaves backups and restarts to the journey and the shop.
+		if !testing.Short() {
+			o.maintain()
+		}
 		return nil
 	})
 	require.NoError(t, err)
@@ -194,11 +200,7 @@ func (o operator) maintain() {
 	o.step("up without changes", nil, func(o operator) { o.run("up") })
 
 	archives, key := o.t.TempDir(), filepath.Join(o.t.TempDir(), "backup.key")
-	backups := 3
-	if testing.Short() {
-		backups = 1
-	}
-	for i := range backups {
+	for i := range 3 {
 		o.step(fmt.Sprint("backup ", i+1), []string{classicNode(o.cluster).Container}, func(o operator) {
 			o.run("backup", archives+"/", "--key", key, "--yes")
 		})

@@ -66,7 +66,7 @@ func ReadDefinitions(ctx context.Context, c Cluster) (*State, error) { return re
 func read(ctx context.Context, c Cluster, withPlugins bool) (*State, error) {
 	s := &State{cluster: c}
 	s.evaluate = func(ctx context.Context, script string) (string, error) {
-		return c.RabbitMQ().QuickEvaluator(s.node.NodeName)(ctx, script)
+		return c.RabbitMQ().Evaluator(s.node.NodeName)(ctx, script)
 	}
 	var authErr error
 	err := s.onAnyNode(ctx, c.Outputs().Nodes, func() error {

@@ -434,7 +434,7 @@ func (d *deployment) newNodeClient(user, password string) nodeClient {
 	c := nodeClient{deployment: d, user: user, password: password, nodes: d.outputs.Nodes}
 	c.client = rabbitmq.New(rabbitmq.Config{
 		Username: user, Password: password, Timeout: reportInterval, ListTimeout: time.Minute,
-		Tools: nodeTools{d}, NodesUseTLS: d.Topology.HasTLS(),
+		Tools: nodeTools{d},
 		// Address each node by its host name, without TLS. The transport below does the tunneling.
 		Locate: func(host string, _ int) (string, bool, error) { return host, false, nil },
 		Transport: &http.Transport{
@@ -454,8 +454,7 @@ type nodeTools struct{ *deployment }
 func (t nodeTools) Run(ctx context.Context, command rabbitmq.Command) (string, error) {
 	for _, n := range t.outputs.Nodes {
 		if n.NodeName == command.Node {
-			return t.Engines.On(n.Host).RunAsRabbitMQ(ctx, n.Container, command.Input,
-				append([]string{command.Tool}, command.Args...)...)
+			return t.Engines.On(n.Host).RunAsRabbitMQ(ctx, n.Container, command.Input, command.CommandLine()...)
 		}
 	}
 	return "", fmt.Errorf("the cluster has no node %s", command.Node)

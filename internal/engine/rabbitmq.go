@@ -30,6 +30,6 @@ func (c *Client) RunAsRabbitMQ(
 // Evaluator returns a function that evaluates an [erlang.Call] on the node in a container.
 func (c *Client) Evaluator(container string) erlang.Evaluator {
 	return func(ctx context.Context, script string) (string, error) {
-		return c.RunAsRabbitMQ(ctx, container, script, "rabbitmqctl", "eval")
+		return c.RunAsRabbitMQ(ctx, container, script, erlang.EvalCommand()...)
 	}
 }

@@ -53,10 +53,9 @@ type agentNetwork struct {
 }
 
 func (n agentNetwork) client(cookie string, tools Tools) *Client {
-	_, tlsErr := os.Stat(topology.TLSPath)
 	return New(Config{
 		Username: topology.AgentUsername, Password: topology.Secrets{ErlangCookie: cookie}.AgentPassword(),
-		NodesUseTLS: tlsErr == nil, Locate: n.locate, Tools: tools,
+		Locate: n.locate, Tools: tools,
 		Timeout: agentTimeout, ListTimeout: agentListTimeout,
 		Transport: &http.Transport{
 			DialContext: n.dial, DialTLSContext: n.dialTLS,

@@ -19,24 +19,6 @@ func (c *Client) Evaluator(node string) erlang.Evaluator {
 	}
 }
 
-// QuickEvaluator is like [Client.Evaluator] for calls that do no harm if they run twice. It first tries
-// erl_call, which does not have to start an Erlang VM, but cannot connect if the nodes of a stack use TLS.
-func (c *Client) QuickEvaluator(node string) erlang.Evaluator {
-	if c.config.NodesUseTLS {
-		return c.Evaluator(node)
-	}
-	return func(ctx context.Context, script string) (string, error) {
-		// With -R, the node chooses the name of the caller. It reuses these names, which saves atoms.
-		args := []string{"-sname", node, "-R", "-fetch_stdout", "-no_result_term", "-e"}
-		output, err := c.config.Tools.Run(ctx, Command{Tool: "erl_call", Node: node, Args: args, Input: script})
-		if ctx.Err() != nil || err == nil && erlang.HasAnswer(output) {
-			return output, err
-		}
-		// An image may lack erl_call, and rabbitmqctl explains a failure better.
-		return c.Evaluator(node)(ctx, script)
-	}
-}
-
 // Khepri returns the state of a node's member of the metadata store, or nil if that member is not running.
 // [Client.Raft] is much quicker, but misses a member that RabbitMQ created before 4.2.
 func (c *Client) Khepri(ctx context.Context, node string) (member *RaftGroup, err error) {
@@ -71,8 +53,8 @@ func (c *Client) NonVoters(
 // works in every release series. A node without a replica of a queue appears in that queue's group as a
 // replica that is not running.
 //
-// It runs `rabbitmqctl eval`, which calls each node three times in total. In contrast, listing the message
-// counts through the management API calls the nodes several times for each quorum queue.
+// It calls each node three times in total. In contrast, listing the message counts through the management API
+// calls the nodes several times for each quorum queue.
 func (c *Client) QuorumGroups(
 	ctx context.Context, node string,
 ) (groups map[QueueName]Group, messages map[QueueName]int, err error) {

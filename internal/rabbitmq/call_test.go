@@ -1,9 +1,7 @@
 package rabbitmq_test
 
 import (
-	"context"
 	"encoding/base64"
-	"errors"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -68,50 +66,13 @@ func TestTransfersThatFailAreReported(t *testing.T) {
 // Regression: restoring the agent's user failed, because a command-line tool of RabbitMQ 4.3 does not read
 // its standard input if the command line contains options.
 func TestACommandWithInputHasNoOptions(t *testing.T) {
-	args, env := rabbitmq.Command{Node: node, Args: []string{"add_user", "a"}, Input: "password"}.CommandLine()
-	assert.Equal(t, []string{"add_user", "a"}, args)
-	assert.Equal(t, []string{"RABBITMQ_NODENAME=" + node}, env)
+	command := rabbitmq.Command{Tool: rabbitmq.CTL, Node: node, Args: []string{"add_user", "a"}, Input: "secret"}
+	assert.Equal(t, []string{"env", "RABBITMQ_NODENAME=" + node, rabbitmq.CTL, "add_user", "a"},
+		command.CommandLine())
 }
 
 // clientReturning returns a client for which every Erlang function returns the given JSON.
 func clientReturning(result string) *rabbitmq.Client {
 	answer := base64.StdEncoding.EncodeToString([]byte(`{"result":` + result + "}"))
 	return rabbitmq.New(rabbitmq.Config{Tools: &fakeTools{output: "warren-answer:" + answer + "\nok\n"}})
-}
-
-// scriptedTools answers each tool with a fixed output, or fails if it has none. It records the tools it ran.
-type scriptedTools struct {
-	outputs map[string]string
-	ran     []string
-}
-
-func (s *scriptedTools) Run(_ context.Context, command rabbitmq.Command) (string, error) {
-	s.ran = append(s.ran, command.Tool)
-	output, exists := s.outputs[command.Tool]
-	if !exists {
-		return "", errors.New("not found")
-	}
-	return output, nil
-}
-
-func TestQuickEvaluatorFallsBackOnRabbitmqctl(t *testing.T) {
-	const answer, ctl = "warren-answer:e30=", rabbitmq.CTL
-	for name, test := range map[string]struct {
-		outputs map[string]string
-		tls     bool
-		want    []string
-	}{
-		"answer":    {outputs: map[string]string{"erl_call": answer}, want: []string{"erl_call"}},
-		"no answer": {outputs: map[string]string{"erl_call": "", ctl: answer}, want: []string{"erl_call", ctl}},
-		"missing":   {outputs: map[string]string{ctl: answer}, want: []string{"erl_call", ctl}},
-		"TLS":       {outputs: map[string]string{ctl: answer}, tls: true, want: []string{ctl}},
-	} {
-		tools := &scriptedTools{outputs: test.outputs}
-		client := rabbitmq.New(rabbitmq.Config{Tools: tools, NodesUseTLS: test.tls})
-		evaluate := client.QuickEvaluator("rabbit@a")
-		output, err := evaluate(t.Context(), "ok.")
-		require.NoError(t, err, name)
-		assert.Equal(t, answer, output, name)
-		assert.Equal(t, test.want, tools.ran, name)
-	}
 }

@@ -84,8 +84,7 @@ func (c *Client) TransferLeadership(ctx context.Context, node string, transfers 
 		replicas = append(replicas, replicaArgument(t.Queue, t.To))
 	}
 	var failures []string
-	call := erlang.Node("transfer_leadership", replicas)
-	if err := call.Run(ctx, c.QuickEvaluator(node), &failures); err != nil {
+	if err := c.call(ctx, node, "transfer_leadership", replicas, &failures); err != nil {
 		return err
 	}
 	if len(failures) > 0 {

@@ -27,8 +27,6 @@ type Config struct {
 	// Tools runs RabbitMQ's command-line tools, for the operations that the management API does not offer.
 	// If it is nil, those operations return an error.
 	Tools Tools
-	// NodesUseTLS is true if the nodes only accept Erlang connections over TLS.
-	NodesUseTLS bool
 	// Timeout limits an ordinary request, in case the node is frozen. ListTimeout limits a request for the
 	// list of all queues.
 	Timeout, ListTimeout time.Duration

@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
+
+	"warren/internal/rabbitmq/erlang"
 )
 
 // These are RabbitMQ's command-line tools. Each call starts an Erlang VM, which takes a second of CPU time.
@@ -31,15 +34,19 @@ type Command struct {
 	Input string
 }
 
-// CommandLine returns the tool's arguments, and the variables to add to its environment.
+// CommandLine returns the program that runs the command, and its arguments.
 //
 // RabbitMQ's wrapper script uses the number of arguments to decide whether a tool may read its standard
 // input. A command with input therefore gets no options, and its node is passed in the environment.
-func (c Command) CommandLine() (args, env []string) {
-	if c.Input != "" {
-		return c.Args, []string{"RABBITMQ_NODENAME=" + c.Node}
+func (c Command) CommandLine() []string {
+	if c.Input == "" {
+		return slices.Concat([]string{c.Tool, "--quiet", "--node", c.Node}, c.Args)
 	}
-	return append([]string{"--quiet", "--node", c.Node}, c.Args...), nil
+	line := slices.Concat([]string{c.Tool}, c.Args)
+	if slices.Equal(line, []string{CTL, "eval"}) {
+		line = erlang.EvalCommand()
+	}
+	return slices.Concat([]string{"env", "RABBITMQ_NODENAME=" + c.Node}, line)
 }
 
 // Tools runs RabbitMQ's command-line tools.
@@ -70,9 +77,8 @@ func (t LocalTools) Run(ctx context.Context, command Command) (string, error) {
 		ctx, cancel = context.WithTimeout(ctx, toolTimeout)
 		defer cancel()
 	}
-	args, env := command.CommandLine()
-	cmd := exec.CommandContext(ctx, command.Tool, args...)
-	cmd.Env = append(cmd.Environ(), env...)
+	line := command.CommandLine()
+	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
 	cmd.Stdin = strings.NewReader(command.Input)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr

@@ -34,8 +34,7 @@ func (c *Cluster) RabbitMQ() *rabbitmq.Client { return c.rabbit }
 func (c *Cluster) newRabbitMQ() *rabbitmq.Client {
 	return rabbitmq.New(rabbitmq.Config{
 		Username: c.outputs.Username, Password: c.outputs.Password, Locate: c.managementAddress,
-		Transport: c.transport, NodesUseTLS: c.outputs.HasTLS(),
-		Tools: containerTools{c}, Timeout: RequestTimeout, ListTimeout: listTimeout,
+		Transport: c.transport, Tools: containerTools{c}, Timeout: RequestTimeout, ListTimeout: listTimeout,
 	})
 }
 
@@ -63,11 +62,9 @@ func (t containerTools) Run(ctx context.Context, command rabbitmq.Command) (stri
 	}
 	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()
-	inTurn := []string{
-		"timeout", fmt.Sprint(toolTimeout.Seconds()), "flock", "/dev/shm/warren-tool", command.Tool,
-	}
+	inTurn := []string{"timeout", fmt.Sprint(toolTimeout.Seconds()), "flock", "/dev/shm/warren-tool"}
 	output, err := t.cluster.DockerOn(node.Host).RunAsRabbitMQ(ctx, node.Container, command.Input,
-		append(inTurn, command.Args...)...)
+		append(inTurn, command.CommandLine()...)...)
 	if err != nil {
 		return "", fmt.Errorf("%s %s in %s: %w", command.Tool, strings.Join(command.Args, " "), node.Container, err)
 	}

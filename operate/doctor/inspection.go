@@ -149,7 +149,7 @@ func (c *serviceCheck) runInside(ctx context.Context, n NodeStatus, checks []ins
 	}
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
-	evaluate := c.cluster.RabbitMQ().QuickEvaluator(n.NodeName)
+	evaluate := c.cluster.RabbitMQ().Evaluator(n.NodeName)
 	answers, err := erlang.RunAll(ctx, evaluate, calls...)
 	if err != nil {
 		c.couldNot("look inside %s: %.300v", n.Name, err)

@@ -114,7 +114,7 @@ func (m Maintenance) awaitSafeToStop(
 	desired := m.Cluster.Desired()
 	desired.AcceptLoss = o.AcceptLoss
 	turn := observe.Turn{
-		Node: self, Evaluate: m.Cluster.RabbitMQ().QuickEvaluator(node.NodeName), Guard: guard,
+		Node: self, Evaluate: m.Cluster.RabbitMQ().Evaluator(node.NodeName), Guard: guard,
 		Policy: plan.MaintenanceStop, Action: plan.MaintenanceStop.Action(self), Desired: desired,
 		Warn: m.Progress,
 		Observe: func(ctx context.Context) (_ plan.State, err error) {

@@ -40,8 +40,7 @@ func OnCluster(c *cluster.Cluster) *Broker {
 		return cluster.FirstAnswer(ctx, b.nodes, func(node topology.NodeOutput) (*session, error) {
 			// Rotate the list, so that the next connection starts with the node after this one.
 			b.nodes = slices.Concat(b.nodes[1:], b.nodes[:1])
-			// A listener that nobody connects to ends by itself.
-			evaluate := c.RabbitMQ().QuickEvaluator(node.NodeName)
+			evaluate := c.RabbitMQ().Evaluator(node.NodeName)
 			return openSession(ctx, c.DockerOn(node.Host), node.Container, evaluate)
 		})
 	}

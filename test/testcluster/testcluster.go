@@ -199,10 +199,9 @@ func (c *Cluster) Docker(args ...string) string {
 
 // Run runs one of RabbitMQ's command-line tools in a node's container.
 func (c *Cluster) Run(ctx context.Context, command rabbitmq.Command) (string, error) {
-	args, env := command.CommandLine()
 	inContainer := []string{"exec", "-i", "--user", "rabbitmq", "--env", "HOME=" + topology.DataPath,
-		c.Container(topology.HostOfNode(command.Node)), "env"}
-	cmd := exec.CommandContext(ctx, "docker", slices.Concat(inContainer, env, []string{command.Tool}, args)...)
+		c.Container(topology.HostOfNode(command.Node))}
+	cmd := exec.CommandContext(ctx, "docker", slices.Concat(inContainer, command.CommandLine())...)
 	cmd.Stdin = strings.NewReader(command.Input)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr

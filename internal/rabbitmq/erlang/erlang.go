@@ -46,16 +46,8 @@ type Call struct {
 // String returns the names of the module and the function, such as "warren_node:app_state".
 func (c Call) String() string { return c.module.name + ":" + c.function }
 
-// Evaluator passes a script to `rabbitmqctl eval` on its standard input, and returns the command's output.
-// It must not pass any other argument, because the rabbitmqctl shell script only reads standard input if
-// "eval" is its only argument.
-type Evaluator func(ctx context.Context, script string) (output string, err error)
-
 // answerPrefix starts the line on which loader.erl prints the result of a call, as base64-encoded JSON.
 const answerPrefix = "warren-answer:"
-
-// HasAnswer reports whether the output of an [Evaluator] contains the outcome of a call.
-func HasAnswer(output string) bool { return strings.Contains(output, answerPrefix) }
 
 // Run makes the call in a running Erlang VM, and decodes the return value into result unless result is nil.
 // If the function raises an exception, the error describes it but omits the function's arguments.
@@ -74,7 +66,7 @@ type Answer struct {
 	encoded string
 }
 
-// RunAll makes several calls one after another, with a single run of rabbitmqctl. It returns an answer for
+// RunAll makes several calls one after another, with a single script. It returns an answer for
 // each call. Each call has a budget of its own, and a call that fails does not affect the others.
 func RunAll(ctx context.Context, evaluate Evaluator, calls ...Call) ([]Answer, error) {
 	text, err := script(scriptOptions{when: now}, calls...)
@@ -87,7 +79,7 @@ func RunAll(ctx context.Context, evaluate Evaluator, calls ...Call) ([]Answer, e
 	}
 	printed := strings.Split(output, answerPrefix)[1:]
 	if len(printed) != len(calls) {
-		return nil, fmt.Errorf("rabbitmqctl printed no result: %.300q", output)
+		return nil, fmt.Errorf("the node printed no result: %.300q", output)
 	}
 	answers := make([]Answer, len(calls))
 	for i, call := range calls {

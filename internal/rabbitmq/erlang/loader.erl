@@ -4,7 +4,7 @@
 %% after another through warren_budget, which limits their cost.
 %%
 %% The variable Request is bound before the script runs; see the function script in erlang.go. The script is
-%% evaluated by `rabbitmqctl eval` on a running node, or by file:eval/1 when a node starts.
+%% evaluated by EvalCommand in evaluator.go on a running node, or by file:eval/1 when a node starts.
 #{<<"modules">> := Modules, <<"calls">> := Calls, <<"when">> := When, <<"cache">> := Cache} =
     rabbit_json:decode(base64:decode(Request)),
 

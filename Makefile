@@ -156,7 +156,7 @@ journey-images:
 
 .PHONY: test-integration
 test-integration: ## run the other required tests, which need root and some Debian packages
-	@$(MAKE) --no-print-directory --keep-going unit-race cluster-tests
+	@$(MAKE) --no-print-directory --keep-going agent-race cluster-tests
 
 .PHONY: vet-macos
 vet-macos: ## check that all code and tests also compile for macOS
@@ -168,6 +168,12 @@ vet-macos: ## check that all code and tests also compile for macOS
 unit-strict: tools ## run the unit tests in full, including those that need root or another program
 	@WARREN_TEST_STRICT=1 go test -vet=off ./...
 	@go -C clients test -vet=off ./...
+
+.PHONY: agent-race
+agent-race: ## run the unit tests of the agent and the Go client with the race detector
+	$(call heading,The agent and the Go client with the race detector)
+	@CGO_ENABLED=1 go test -race -vet=off -short ./agent/...
+	@CGO_ENABLED=1 go -C clients test -race -vet=off -short ./...
 
 .PHONY: unit-race
 unit-race: tools ## run all unit tests with the race detector, which needs a C compiler
@@ -186,8 +192,8 @@ integration-images:
 	@images/build $(INTEGRATION_IMAGES)
 
 .PHONY: test-faults
-test-faults: ## run all long tests, which takes many hours: macOS, models, the long suite, and all alerts
-	@$(MAKE) --no-print-directory --keep-going vet-macos model-tests long-suite alert-tests
+test-faults: ## run all long tests, which takes many hours: races, macOS, models, the long suite, and all alerts
+	@$(MAKE) --no-print-directory --keep-going unit-race vet-macos model-tests long-suite alert-tests
 
 .PHONY: model-tests
 model-tests: ## run many random schedules against the models of the planner and the client

@@ -27,13 +27,13 @@ jobs:
       - run: sudo .ci/install test-integration
       # The tests that simulate hosts need root, and a skipped test does not count as passed.
       - run: sudo -H env "PATH=$PATH" make test-integration
-  macos:
+  race-and-macos:
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
-      - run: make vet-macos
+      - run: make --keep-going unit-race vet-macos
   govulncheck:
     runs-on: ubuntu-latest
     steps:

@@ -213,7 +213,7 @@ func (e *Executor) enableFlags(ctx context.Context, state plan.State, member str
 }
 
 // Transfer transfers the leadership of one or more queues. actions must not be empty. It makes one call for
-// all queues, to the node that leads the first queue, because each call starts an Erlang VM and would
+// all queues, to the node that leads the first queue, because each call can start an Erlang VM and would
 // therefore slow down a rolling restart.
 func (e *Executor) Transfer(ctx context.Context, actions []plan.Action) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)

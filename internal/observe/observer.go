@@ -22,8 +22,8 @@ const (
 	// why.
 	bootGracePeriod = 10 * time.Second
 	// minToolPause is the shortest time between two queries of a node with a command-line tool. Each query
-	// starts an Erlang VM, and every agent in the stack makes them. To avoid slowing down the node's boot, the
-	// pause after a slow query is toolPauseFactor times the duration of that query.
+	// can start an Erlang VM, and every agent in the stack makes them. To avoid slowing down the node's boot,
+	// the pause after a slow query is toolPauseFactor times the duration of that query.
 	minToolPause, toolPauseFactor = 10 * time.Second, 10
 	// maxToolPause limits that pause, in case a query was only slow because a node was frozen.
 	maxToolPause = 2 * time.Minute

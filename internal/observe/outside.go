@@ -151,8 +151,8 @@ func quickScan(r RabbitMQ, node string) *scan {
 }
 
 // BulkQueryThreshold is the number of queues at or above which all message counts and replicas are queried
-// in a single call. That call starts an Erlang VM for a command-line tool, which costs about as much as
-// querying this many queues individually. It is a variable so that tests can change it.
+// in a single call. That call may have to start an Erlang VM, which costs about as much as querying this many
+// queues individually. It is a variable so that tests can change it.
 var BulkQueryThreshold = 100
 
 // queuesWithCounts returns all non-exclusive queues with their message counts, sorted by virtual host and

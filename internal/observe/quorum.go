@@ -9,8 +9,8 @@ import (
 )
 
 // bulkStatusThreshold is the number of quorum queues at or above which they are all queried in a single
-// call. That call starts an Erlang VM for a command-line tool, which costs as much as 500 to 1,000 requests
-// for individual queues.
+// call. That call may have to start an Erlang VM, which costs as much as 500 to 1,000 requests for individual
+// queues.
 const bulkStatusThreshold = 1000
 
 // quorumGroups queries the state of the replicas of the given quorum queues.

@@ -76,7 +76,8 @@ func TestProjectCreatedByInit(t *testing.T) {
 		assert.Regexp(t, `imported.yaml:\d+: queue odd in vhost / is rejected by RabbitMQ.*x-expires`, output)
 	}
 	assert.NotContains(t, u.Run("warren", "export", "definitions"), "fine")
-	assert.Contains(t, u.Run("warren", "output", "users"), "old:plain@")
+	assert.NotContains(t, u.Run("warren", "output", "users"), "old:")
+	assert.Contains(t, u.Run("warren", "pulumi", "config", "get", "--path", "warren:userPasswords.old"), "plain")
 	u.Edit(file, "[app.yaml, imported.yaml]", "app.yaml")
 	u.Run("warren", "pulumi", "config", "rm", "--path", "warren:userPasswords.old")
 

@@ -91,7 +91,9 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	for i, name := range []string{"retry0", "retry1", "retry2"} {
 		s.declare(i, name, merge(classicArguments, retryArguments))
 	}
-	s.declare(0, "quorum-retry", deadLetterTo("classic-work"))
+	// With at-most-once dead-lettering, the backup would wait for these messages before it stops their target.
+	s.declare(0, "quorum-retry", merge(deadLetterTo("classic-work"),
+		amqp.Table{"x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish"}))
 	s.declare(1, "no-target", classicArguments)
 	s.declare(0, "later",
 		merge(deadLetterTo("work"), amqp.Table{"x-message-ttl": (50 * time.Minute).Milliseconds()}))

@@ -66,8 +66,8 @@ type Answer struct {
 	encoded string
 }
 
-// RunAll makes several calls one after another, with a single script. It returns an answer for
-// each call. Each call has a budget of its own, and a call that fails does not affect the others.
+// RunAll makes several calls one after another, with a single script. It returns an answer for each call.
+// Each call has a budget of its own, and a call that fails does not affect the others.
 func RunAll(ctx context.Context, evaluate Evaluator, calls ...Call) ([]Answer, error) {
 	text, err := script(scriptOptions{when: now}, calls...)
 	if err != nil {

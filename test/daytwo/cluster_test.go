@@ -28,7 +28,7 @@ import (
 )
 
 // TestRollingRestart changes a setting under traffic, which replaces the containers of all nodes one at a
-// time. In the short tier, package busy has a rolling restart.
+// time.
 //
 //cluster:long
 func TestRollingRestart(t *testing.T) {
@@ -74,8 +74,9 @@ func runOperations(t *testing.T, image string, operations ...operation) {
 func testRollingRestart(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
 	underTraffic(t, c, "another memory limit", maxRestartGap, func() {
 		s.Configure(map[string]any{"warren:memoryLimit": "640MiB"})
-		// The seven replaced resources are three nodes, their three join jobs, and the node template.
-		requireUpReplaces(t, s, 7)
+		// The eight replaced resources are three nodes, their three join jobs, the node template, and the job
+		// that configures HAProxy, whose limit on connections follows the nodes' memory.
+		requireUpReplaces(t, s, 8)
 	})
 	requireHealthy(t, c)
 	inspected, err := c.Inspect(t.Context(), c.Nodes()[2].Container)

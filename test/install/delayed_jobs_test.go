@@ -65,8 +65,7 @@ func checkDelayedJobs(u *usertest.User) {
 	diagnosis, _ := u.Try("warren", "doctor") // The exit status depends on other findings.
 	assert.Contains(u.T, diagnosis,
 		"unsafe: is a quorum queue that can expire while it contains delayed messages")
-	// Without --yes, a backup must refuse to run while a delay queue may dead-letter messages to a classic
-	// queue.
+	// Without --yes, a backup must refuse to stop the classic queue that the delayed jobs are sent to.
 	question, err := u.Try("warren", "backup", "asked.warren")
 	require.Error(u.T, err, question)
 	assert.Regexp(u.T, `miss what is sent to them meanwhile: .*"jobs"`, question)

@@ -4,6 +4,7 @@ package failover
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -69,7 +70,7 @@ func (s subscriber) outcome(body string) string {
 //cluster:shared
 func TestTemporaryQueuesEndWithTheirNode(t *testing.T) {
 	c := livetest.Open(t)
-	faults := []string{"leader-partitioned", "leader-paused", "leader-killed"}
+	faults := []string{"leader-partitioned", "leader-paused", "leader-killed", "app-stopped"}
 	if testing.Short() {
 		faults = faults[:1]
 	}
@@ -94,6 +95,11 @@ func testLossOfANode(t *testing.T, c *cluster.Cluster, faultName string) {
 		}
 		staying = append(staying, subscribe(t, c, victim, s))
 	}
+	// This queue is on the lost node, but its subscriber is not, so no closed connection deletes it.
+	visited := subscription{"warren-test-visited", false, true}
+	_, err := moving[0].QueueDeclare(visited.name, false, visited.autoDelete, visited.exclusive, false, nil)
+	require.NoError(t, err)
+	staying = append(staying, subscribe(t, c, other, visited))
 	unaffected := []subscriber{subscribe(t, c, other, subscription{"warren-test-elsewhere", false, true})}
 	require.True(t, publisher.publish(exchange, "", "before"))
 
@@ -108,7 +114,7 @@ func testLossOfANode(t *testing.T, c *cluster.Cluster, faultName string) {
 	require.Eventually(t, func() bool { return publisher.publish(exchange, "", "probe") }, patience,
 		50*time.Millisecond, "publishes should be confirmed while the node is lost")
 	t.Logf("the first confirm came %s after the injection", time.Since(injected))
-	for _, s := range subscriptions {
+	for _, s := range append(slices.Clone(subscriptions), visited) {
 		unaffected = append(unaffected, subscribe(t, c, survivor, s))
 	}
 	for _, name := range lasting {

@@ -3,7 +3,7 @@
 %%
 %% Since 4.2, RabbitMQ keeps the records of a lost node's temporary queues. Every publish that is routed to such a queue
 %% is then rejected, and its subscriber cannot declare it again. This module deletes those records once a majority has
-%% lost the node.
+%% lost the node. If only RabbitMQ or a virtual host stops, the node is not lost, so each queue deletes its own record.
 %%
 %% The node may still be running behind a partition. Its queue processes are then orphans, to which nothing will ever be
 %% routed again. When the node is back, it ends them, which cancels their consumers, and disconnects their owners.
@@ -14,11 +14,12 @@
 
 -export([start/1, self_test/1]).
 %% RabbitMQ calls these functions in place of its own.
--export([select_leader_and_followers/2, internal_delete/3]).
+-export([select_leader_and_followers/2, internal_delete/3, update/2]).
 -actions([start/1]).
 
 %% The module does not run before RabbitMQ 4.0, and only deletes queues since 4.2.
--series_specific([rabbit_khepri, rabbit_binding, {rabbit_db_queue, delete_if, 3}, {rabbit_amqqueue, internal_delete, 3}]).
+-series_specific([rabbit_khepri, rabbit_binding, {rabbit_db_queue, delete_if, 3}, {rabbit_db_queue, update, 2},
+                  {rabbit_amqqueue, internal_delete, 3}]).
 
 %% The time from a node's loss or return until the first sweep, in milliseconds. It lets a connection between nodes be
 %% replaced without harm. The pauses then double up to the second value, because another node's deletion can be late.
@@ -39,7 +40,8 @@ start(Deletes) ->
     ok = warren_redirect:load(rabbit_classic_queue, [{rabbit_queue_location, select_leader_and_followers, 2}], ?MODULE),
     case Deletes of
         true ->
-            ok = warren_redirect:load(rabbit_amqqueue_process, [{rabbit_amqqueue, internal_delete, 3}], ?MODULE),
+            Calls = [{rabbit_amqqueue, internal_delete, 3}, {rabbit_db_queue, update, 2}],
+            ok = warren_redirect:load(rabbit_amqqueue_process, Calls, ?MODULE),
             warren_process:start(?MODULE, fun run/0);
         false ->
             ok
@@ -71,6 +73,16 @@ internal_delete(Queue, User, Reason) ->
     case is_temporary(Queue) andalso rabbit_khepri:is_enabled() of
         true -> delete_record(Queue, User);
         false -> rabbit_amqqueue:internal_delete(Queue, User, Reason)
+    end.
+
+%% A queue's process calls this to mark its record as stopped. Nothing starts a temporary queue again.
+-spec update(rabbit_amqqueue:name(), fun((amqqueue:amqqueue()) -> amqqueue:amqqueue())) -> term().
+update(Name, Change) ->
+    Ended = [Queue || rabbit_khepri:is_enabled(), {ok, Queue} <- [rabbit_amqqueue:lookup(Name)],
+                      is_temporary(Queue), amqqueue:get_state(Change(Queue)) =:= stopped],
+    case Ended of
+        [Queue] -> delete_record(amqqueue:set_pid(Queue, self()), ?USER);
+        [] -> rabbit_db_queue:update(Name, Change)
     end.
 
 -spec delete_record(amqqueue:amqqueue(), binary()) -> ok | {error, timeout}.
@@ -231,7 +243,7 @@ self_test(_) ->
     case [list_to_integer(Part) || Part <- lists:sublist(string:split(Version, ".", all), 2)] of
         [3, _] -> ok;
         [4, Minor] when Minor < 2 -> ok = start(false), {ok, 0} = delete(declare());
-        _ -> ok = start(true), test_deletion()
+        _ -> ok = start(true), test_deletion(), test_stop()
     end.
 
 %% The record is deleted as by a majority, and the name is declared again. The orphan must end, and its successor must not.
@@ -254,6 +266,12 @@ test_deletion() ->
     true = is_recorded(Successor),
     ok = delete_record(Successor, ?USER),
     {ok, 0} = delete(declare()).
+
+-spec test_stop() -> term().
+test_stop() ->
+    Queue = declare(),
+    exit(amqqueue:get_pid(Queue), shutdown),
+    warren_self_test:await(fun() -> rabbit_amqqueue:lookup(amqqueue:get_name(Queue)) =:= {error, not_found} end).
 
 -spec declare() -> amqqueue:amqqueue().
 declare() ->

@@ -28,6 +28,7 @@ import (
 	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
+	"warren/test/livestack"
 	"warren/topology"
 	"warren/topology/render"
 	"warren/topology/stackconfig"
@@ -78,7 +79,7 @@ func New(t *testing.T, image string, nodeCount int) *Cluster {
 	c.Rabbit = rabbitmq.ForAgent(c.Secrets.ErlangCookie, c, c.dial)
 	c.Peers = peer.NewClient(c.dial)
 	c.Docker("network", "create", prefix)
-	t.Cleanup(c.remove)
+	livestack.CleanUp(t, c.remove)
 	return c
 }
 

@@ -82,9 +82,7 @@ func (c damagedCluster) loseFilesOfSomeReplicas() {
 	// The sleep lets Ra save how much it has applied.
 	c.eval("rabbit3", `ra_log_wal:force_roll_over(ra_log_wal), timer:sleep(12000).`)
 	c.Docker("exec", c.Container("rabbit3"), "sh", "-c", inDataDirectory("rm -r quorum/*/2F_RUN*"))
-	// If rabbit3 saw rabbit1 die, it could log more entries, which would become a new segment when it boots.
-	c.kill("rabbit3")
-	c.kill("rabbit1")
+	c.kill("rabbit1", "rabbit3")
 	c.changeFiles("rabbit3", "rm -r quorum/*/2F_GON* quorum/*/2F_EMP*/* quorum/*/2F_SEG*/*.segment")
 	for _, node := range []string{"rabbit1", "rabbit2", "rabbit3"} {
 		c.changeFiles(node, "rm -r quorum/*/2F_NOW*")

@@ -70,7 +70,7 @@ type damagedCluster struct {
 
 func (c damagedCluster) loseFilesOfSomeReplicas() {
 	damaged := []string{"gone", "emptied", "segments", "running"}
-	c.declare(append(damaged, "nowhere", "deleted", "shrunk")...)
+	c.declare(append(damaged, "busy", "nowhere", "deleted", "shrunk")...)
 	c.kill("rabbit2")
 	c.declare("young")
 	c.publish(append(damaged, "young", "shrunk")...)
@@ -81,9 +81,12 @@ func (c damagedCluster) loseFilesOfSomeReplicas() {
 		ok = rabbit_quorum_queue:delete_member(<<"/">>, <<"shrunk">>, rabbit@rabbit2).`)
 	// The sleep lets Ra save how much it has applied.
 	c.eval("rabbit3", `ra_log_wal:force_roll_over(ra_log_wal), timer:sleep(12000).`)
+	c.publish("busy") // Only the beginning of its log is in a segment.
+	damaged = append(damaged, "busy")
 	c.Docker("exec", c.Container("rabbit3"), "sh", "-c", inDataDirectory("rm -r quorum/*/2F_RUN*"))
 	c.kill("rabbit1", "rabbit3")
-	c.changeFiles("rabbit3", "rm -r quorum/*/2F_GON* quorum/*/2F_EMP*/* quorum/*/2F_SEG*/*.segment")
+	c.changeFiles("rabbit3", "rm -r quorum/*/2F_GON* quorum/*/2F_EMP*/*")
+	c.changeFiles("rabbit3", "rm quorum/*/2F_SEG*/*.segment quorum/*/2F_BUS*/*.segment")
 	for _, node := range []string{"rabbit1", "rabbit2", "rabbit3"} {
 		c.changeFiles(node, "rm -r quorum/*/2F_NOW*")
 	}
@@ -98,7 +101,7 @@ func (c damagedCluster) loseFilesOfSomeReplicas() {
 			})
 		})
 		c.eval("rabbit3", `rabbit_maintenance:drain(), rabbit_maintenance:revive(),
-			[undefined = whereis(Q) || Q <- ['%2F_gone', '%2F_emptied', '%2F_segments', '%2F_running']].`)
+			[undefined = whereis(Q) || Q <- `+servers(damaged)+`].`)
 	})
 	c.awaitReplicas(append(damaged, "nowhere", "young")...)
 	c.requireMessages("rabbit1", append(damaged, "shrunk")...)
@@ -220,12 +223,16 @@ func (c damagedCluster) awaitServing(nodes ...string) {
 	})
 }
 
+// servers returns an Erlang list with the names of the queues' replicas.
+func servers(queues []string) string {
+	return "['%2F_" + strings.Join(queues, "', '%2F_") + "']"
+}
+
 // awaitReplicas waits until each of the queues has a working voter on every node.
 func (c damagedCluster) awaitReplicas(queues ...string) {
 	c.t.Helper()
-	servers := "['%2F_" + strings.Join(queues, "', '%2F_") + "']"
 	c.Await("all replicas", func(ctx context.Context) error {
-		return c.tryEval(ctx, "rabbit1", `Servers = `+servers+`,
+		return c.tryEval(ctx, "rabbit1", `Servers = `+servers(queues)+`,
 			[[] = Servers -- maps:keys(erpc:call(Node, node_repair, local_voters, [Servers]))
 			 || Node <- [rabbit@rabbit1, rabbit@rabbit2, rabbit@rabbit3]].`)
 	})

@@ -16,7 +16,7 @@
 -export([install/1, start/1, data/1, recorded_uid/2, is_held/1, release/1, self_test/1]).
 -actions([install/1, start/1]).
 %% These functions are the targets of the redirected calls.
--export([restart_server/2, restart_server/3, recover/1]).
+-export([restart_server/2, restart_server/3, init/1, recover/1]).
 
 %% These modules and functions only exist in some series, so the self-test does not require them.
 -series_specific([mnesia]).
@@ -24,12 +24,12 @@
 -define(SYSTEM, quorum_queues).
 %% This file is in the ledger once the ledger has seen a whole boot, and so lists all replicas.
 -define(COMPLETE, "complete").
-%% The agent puts this file into a replica's directory if the write-ahead log is gone. See integrity.go.
+%% This file in a replica's directory says that a part of its log is gone. init/1 and integrity.go create it.
 -define(TRUNCATED, "warren-truncated").
 %% The time between two removals of obsolete entries from the ledger, in seconds.
 -define(PRUNE_INTERVAL, 600).
 
-%% The data of a replica is truncated if it still has files, but the end of its log may be missing.
+%% The data of a replica is truncated if it still has files, but a part of its log may be missing.
 -type data() :: {intact, UID :: binary()} | truncated | missing.
 %% An entry of the ledger says whether the replica was last started or held back.
 -type entry() :: {started | held, UID :: binary() | unknown}.
@@ -42,7 +42,7 @@ install(Ledger) ->
     persistent_term:put(?MODULE, Ledger),
     _ = file:make_dir(Ledger), % It may exist. Without it, every replica without data is held back.
     ok = warren_redirect:load(rabbit_quorum_queue, [{ra, restart_server, 2}, {ra, restart_server, 3}], ?MODULE),
-    ok = warren_redirect:load(ra_server_proc, [{ra_server, recover, 1}], ?MODULE).
+    ok = warren_redirect:load(ra_server_proc, [{ra_server, init, 1}, {ra_server, recover, 1}], ?MODULE).
 
 %% RabbitMQ leaves a replica stopped after an error that it does not know.
 -spec restart_server(atom(), ra:server_id(), map()) -> ok | {error, term()}.
@@ -51,9 +51,7 @@ restart_server(System, {Server, _} = ID, #{ra_event_formatter := {_, _, [Name]}}
         true ->
             ra:restart_server(System, ID, Config);
         false ->
-            logger:warning("This node has lost data of ~ts. Its replica stays stopped, so that it cannot vote, "
-                           "and is rebuilt once the other replicas have a leader and a majority.",
-                           [rabbit_misc:rs(Name)], #{domain => [rabbitmq]}),
+            warn_of_loss(Name),
             {error, replica_has_lost_data}
     end.
 
@@ -64,6 +62,12 @@ restart_server(System, {Server, _} = ID) ->
         true -> {error, replica_has_lost_data};
         false -> ra:restart_server(System, ID)
     end.
+
+-spec warn_of_loss(rabbit_amqqueue:name()) -> ok.
+warn_of_loss(Name) ->
+    logger:warning("This node has lost data of ~ts. Its replica stays stopped, so that it cannot vote, "
+                   "and is rebuilt once the other replicas have a leader and a majority.",
+                   [rabbit_misc:rs(Name)], #{domain => [rabbitmq]}).
 
 -spec may_start(atom(), rabbit_amqqueue:name()) -> boolean().
 may_start(Server, Name) ->
@@ -98,6 +102,23 @@ durable_queue(Name) ->
         {_, undefined} -> [];
         {_, _} -> mnesia:dirty_read(rabbit_durable_queue, Name)
     end.
+
+%% init runs in the process of every Raft member, and opens its log. Ra refuses a log whose beginning is missing.
+%% That is what remains of a busy queue without its segments, because its latest entries are in the write-ahead log.
+-spec init(ra_server:ra_server_config()) -> ra_server:ra_server_state().
+init(#{system_config := #{name := ?SYSTEM}, id := {Server, _}, uid := UID,
+       ra_event_formatter := {_, _, [Name]}} = Config) ->
+    try
+        ra_server:init(Config)
+    catch
+        exit:{corrupt_log, _, _} = Gap:Stack ->
+            _ = file:write_file(filename:join(directory(UID), ?TRUNCATED), <<>>), % The next start tries again.
+            write_entry(Server, {held, UID}),
+            warn_of_loss(Name),
+            erlang:raise(exit, Gap, Stack)
+    end;
+init(Config) ->
+    ra_server:init(Config).
 
 %% recover runs in the process of every Raft member, after it has created its files and before it first votes or
 %% confirms anything.

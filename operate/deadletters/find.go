@@ -46,12 +46,8 @@ func Choose(
 		return nil, err
 	}
 	candidates := slices.DeleteFunc(known.candidates(), func(q candidate) bool {
-		return choice.OnlyVHost && q.VHost != choice.Queue.VHost
+		return choice.OnlyVHost && q.VHost != choice.Queue.VHost || q.isGoneOrConsumed(ctx, broker)
 	})
-	candidates, err = withoutConsumers(ctx, c, candidates)
-	if err != nil {
-		return nil, err
-	}
 	var queues []Queue
 	for _, candidate := range candidates {
 		q := template
@@ -114,7 +110,7 @@ func Find(ctx context.Context, c *cluster.Cluster) ([]rabbitmq.QueueName, error)
 	return names, err
 }
 
-// withoutConsumers returns the candidates that still exist, and have no consumers.
+// withoutConsumers returns the candidates that still exist, and have no consumers according to the statistics.
 func withoutConsumers(ctx context.Context, c *cluster.Cluster, all []candidate) ([]candidate, error) {
 	return cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([]candidate, error) {
 		var unconsumed []candidate
@@ -140,6 +136,14 @@ type candidate struct {
 	// isLikely is false if the queue may just as well be a work queue, because only queues with a TTL
 	// dead-letter to it.
 	isLikely bool
+}
+
+// isGoneOrConsumed asks the queue itself, because the statistics are seconds old. They can lack a new consumer,
+// and can still show the one with which the previous command has read the queue. [Queue.detect] deals with a
+// queue that does not respond.
+func (q candidate) isGoneOrConsumed(ctx context.Context, broker *messages.Broker) bool {
+	queue, err := broker.Describe(ctx, q.QueueName)
+	return errors.Is(err, messages.ErrNoQueue) || queue.Consumers > 0
 }
 
 // candidates returns the dead-letter targets of other queues, except for streams and delay queues. A delay

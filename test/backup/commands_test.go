@@ -112,7 +112,6 @@ func (s *backupFixture) checkDeadLetters() {
 		_, err := channel.Consume("dead-letters", "", false, false, false, false, nil)
 		require.NoError(s.T, err)
 		assert.NoError(s.T, s.eventuallyPrints("No matching messages", command("list")...))
-		time.Sleep(10 * time.Second) // Let the statistics show the consumer.
 		s.MustFail("no dead-letter queue", command("delete --all --save none.jsonl --yes")...)
 		s.MustFail("no dead-letter queue", command("resend --all")...)
 	})

@@ -129,11 +129,23 @@ func (c damagedCluster) loseMetadata(queue, command string) {
 		})
 	})
 	c.start("rabbit1")
+	if !c.Cluster.Cluster.Series.NewClustersUseKhepri() {
+		c.forceBoot("rabbit1")
+	}
 	c.awaitServing("rabbit1", "rabbit2", "rabbit3")
 	c.StartJob("join-"+queue, c.Desired(plan.ScopeJoin, "rabbit3"))
 	c.AwaitJob("join-" + queue)
 	c.awaitReplicas(queue)
 	c.requireMessages("rabbit3", queue)
+}
+
+// forceBoot follows docs/troubleshooting.md#nodes-keep-waiting-for-mnesia-tables.
+func (c damagedCluster) forceBoot(node string) {
+	c.Await(node+" to wait for Mnesia", func(ctx context.Context) error {
+		return c.tryEval(ctx, node, "yes = mnesia:system_info(is_running).")
+	})
+	c.Docker("exec", c.Container(node), "rabbitmqctl", "force_boot")
+	c.Docker("restart", c.Container(node))
 }
 
 // crash fills a queue without rabbit2, kills the other nodes, and runs a command in the data of rabbit3.
@@ -278,6 +290,18 @@ func (c damagedCluster) publish(queues ...string) {
 	})
 }
 
+// describe returns the state of each replica of a queue, or the reason why it is not available.
+func (c damagedCluster) describe(queue string) string {
+	output, err := c.Run(c.t.Context(), rabbitmq.Command{
+		Tool: rabbitmq.CTL, Node: topology.NodeName("rabbit1"), Args: []string{"eval",
+			`[ra:member_overview({Server, Node}) || Server <- ` + servers([]string{queue}) + `, Node <- [node() | nodes()]].`},
+	})
+	if err != nil {
+		return err.Error()
+	}
+	return output
+}
+
 // requireMessages requires that a node delivers all messages of the queues. They stay in their queues.
 func (c damagedCluster) requireMessages(node string, queues ...string) {
 	c.t.Helper()
@@ -290,7 +314,7 @@ func (c damagedCluster) requireMessages(node string, queues ...string) {
 				case _, open := <-deliveries:
 					require.True(c.t, open, "the consumer of %s was disconnected", queue)
 				case <-time.After(time.Minute):
-					c.t.Fatalf("%s has only %d of %d messages", queue, i, messagesPerQueue)
+					c.t.Fatalf("%s has only %d of %d messages: %s", queue, i, messagesPerQueue, c.describe(queue))
 				}
 			}
 			c.t.Logf("%s has %d of %d messages", queue, messagesPerQueue, messagesPerQueue)

@@ -146,6 +146,7 @@ func (a *Agent) awaitMajorityIfDamaged(ctx context.Context) (metadataDamage, err
 	const pollInterval = 2 * time.Second
 	observer := observe.New(a.rabbit, statusReader{a}, a.desired.Names())
 	hasMajority := plan.Condition{Predicate: plan.ClusterHasMajority}
+	series, _ := plan.SeriesOf(a.data.origin().Version) // Only a node that has been up can be damaged.
 	defer a.store.setPhase(peer.Preparing, "")
 	for {
 		damage := a.data.metadataDamage()
@@ -155,7 +156,7 @@ func (a *Agent) awaitMajorityIfDamaged(ctx context.Context) (metadataDamage, err
 		if plan.NewEvaluator(observer.ObserveNodes(ctx), a.desired).Holds(hasMajority) {
 			return damage, nil
 		}
-		if reason := damage.explainWait(a.desired.Self); a.store.get().Reason != reason {
+		if reason := damage.explainWait(a.desired.Self, series); a.store.get().Reason != reason {
 			a.store.setPhase(peer.Preparing, reason)
 			a.log.Warn(reason)
 		}
@@ -165,12 +166,16 @@ func (a *Agent) awaitMajorityIfDamaged(ctx context.Context) (metadataDamage, err
 	}
 }
 
-func (m metadataDamage) explainWait(node plan.NodeName) string {
+func (m metadataDamage) explainWait(node plan.NodeName, series topology.Series) string {
+	remedy := "Start them"
+	if series.HasMnesia() {
+		remedy += ", and if they do not boot, see docs/troubleshooting.md#nodes-keep-waiting-for-mnesia-tables"
+	}
 	wayOut := "to start it with what it has left, which can undo recent changes of queues and users"
 	if m == metadataMissing {
 		wayOut = "to set its files aside, and then run `warren recover` or `warren restore`"
 	}
-	return fmt.Sprintf("%s has lost %s, so it waits until the other nodes have a majority without it. Start "+
-		"them. If their data is gone for good, run `touch %s` in this node's container %s", node.Host(), m,
+	return fmt.Sprintf("%s has lost %s, so it waits until the other nodes have a majority without it. %s. "+
+		"If their data is gone for good, run `touch %s` in this node's container %s", node.Host(), m, remedy,
 		stopWaitingPath, wayOut)
 }

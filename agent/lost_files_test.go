@@ -128,10 +128,14 @@ func (c damagedCluster) loseMetadata(queue, command string) {
 			return s.Phase == peer.Preparing && strings.Contains(s.Reason, "metadata store")
 		})
 	})
+	// The other nodes connect to rabbit3 while they boot, but not afterwards.
+	c.Docker("pause", c.Container("rabbit3"))
 	c.start("rabbit1")
 	if !c.Cluster.Cluster.Series.NewClustersUseKhepri() {
 		c.forceBoot("rabbit1")
 	}
+	c.awaitServing("rabbit1", "rabbit2")
+	c.Docker("unpause", c.Container("rabbit3"))
 	c.awaitServing("rabbit1", "rabbit2", "rabbit3")
 	c.StartJob("join-"+queue, c.Desired(plan.ScopeJoin, "rabbit3"))
 	c.AwaitJob("join-" + queue)

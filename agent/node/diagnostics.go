@@ -56,6 +56,26 @@ func (a *Agent) diagnose(ctx context.Context) diagnostics {
 	return d
 }
 
+// isStranded reports whether a boot is waiting for the metadata store while no other node is connected.
+func (d diagnostics) isStranded() bool {
+	waitsForKhepri := func(stack string) bool { return strings.Contains(stack, "khepri_cluster:") }
+	return len(d.Peers) == 0 && slices.ContainsFunc(d.Waiting, waitsForKhepri)
+}
+
+// connectToPeers ends the wait of a stranded node, if the other nodes are running. A booting node only connects
+// to the members that its log names, and the log of a node that has lost its write-ahead log may name none.
+func (a *Agent) connectToPeers(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, bootSampleInterval)
+	defer cancel()
+	var peers []string
+	for _, name := range a.exchangePartners() {
+		peers = append(peers, string(name))
+	}
+	if err := a.rabbit.Connect(ctx, string(a.desired.Self), peers); err != nil {
+		a.log.Warn("cannot connect the booting node to the other nodes", "error", err)
+	}
+}
+
 // threadStates counts the threads of a process by their state, which is a letter from proc_pid_stat(5).
 type threadStates map[string]int
 
@@ -144,6 +164,9 @@ func (a *Agent) watchBoots(ctx context.Context) {
 			tracker.add(sample)
 			if sample.Booting || sample.Err != nil {
 				a.log.Warn("the boot is slow", "node", sample)
+			}
+			if sample.isStranded() {
+				a.connectToPeers(ctx)
 			}
 		} else {
 			tracker = bootTracker{}

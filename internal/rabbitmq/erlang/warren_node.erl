@@ -2,10 +2,10 @@
 %% command. Deployments depend on it. It works in RabbitMQ 3.10 and later.
 -module(warren_node).
 
--export([app_state/1, in_maintenance/1, report/1, max_message_size/1, set_address/1, forget_certificates/1,
-         quorum_groups/1, streams/1, add_replica/1, remove_replica/1, transfer_leadership/1, crashed_queues/1,
-         non_voters/1, khepri/1, write_missing_plugins/1, self_test/1]).
--actions([set_address/1, forget_certificates/1, add_replica/1, remove_replica/1, transfer_leadership/1,
+-export([app_state/1, in_maintenance/1, report/1, max_message_size/1, connect/1, set_address/1,
+         forget_certificates/1, quorum_groups/1, streams/1, add_replica/1, remove_replica/1, transfer_leadership/1,
+         crashed_queues/1, non_voters/1, khepri/1, write_missing_plugins/1, self_test/1]).
+-actions([connect/1, set_address/1, forget_certificates/1, add_replica/1, remove_replica/1, transfer_leadership/1,
           write_missing_plugins/1]).
 
 %% These modules and functions only exist in some series, so the self-test does not require them.
@@ -54,6 +54,11 @@ report(_) ->
 max_message_size(_) ->
     {ok, Bytes} = application:get_env(rabbit, max_message_size),
     Bytes.
+
+-spec connect(#{binary() => [binary()] | null}) -> ok.
+connect(#{<<"peers">> := Peers}) ->
+    _ = [spawn(net_kernel, connect_node, [binary_to_atom(Peer)]) || is_list(Peers), Peer <- Peers],
+    ok.
 
 set_address(#{<<"host">> := Host, <<"address">> := Text}) ->
     {ok, Address} = inet:parse_address(binary_to_list(Text)),
@@ -379,6 +384,7 @@ self_test(#{quorum := #{<<"name">> := QuorumName} = Quorum, stream := #{<<"name"
     true = max_message_size(null) > 0,
     ok = set_address(#{<<"host">> => <<"peer">>, <<"address">> => <<"192.0.2.1">>}),
     {ok, {192, 0, 2, 1}} = inet:getaddr("peer", inet),
+    ok = connect(#{<<"peers">> => [atom_to_binary(Self)]}),
     ok = forget_certificates(null),
     [] = missing_plugins(),
     [] = crashed_queues(null),

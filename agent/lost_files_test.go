@@ -173,7 +173,14 @@ func (c damagedCluster) startOutdatedNodesFirst(check func()) {
 	c.awaitServing("rabbit1", "rabbit2", "rabbit3")
 }
 
-func (c damagedCluster) kill(nodes ...string)  { c.onContainers("kill", nodes) }
+// kill first saves what Mnesia has buffered, so that a node only loses the files that the test takes from it.
+func (c damagedCluster) kill(nodes ...string) {
+	if !c.Cluster.Cluster.Series.NewClustersUseKhepri() {
+		syncMnesiaLog(c.t, c.Cluster, nodes...)
+	}
+	c.onContainers("kill", nodes)
+}
+
 func (c damagedCluster) start(nodes ...string) { c.onContainers("start", nodes) }
 
 func (c damagedCluster) onContainers(command string, nodes []string) {

@@ -55,7 +55,8 @@ func TestANodeWithoutMetadataWaits(t *testing.T) {
 			c.StartNodes()
 			c.awaitServing("rabbit1", "rabbit2", "rabbit3")
 			if c.Cluster.Cluster.Series.NewClustersUseKhepri() {
-				c.loseMetadata("truncated", "rm coordination/*/*.wal")
+				// The node that has formed the cluster has no segments yet, and so forgets all other members.
+				c.loseMetadata("truncated", "rm -f coordination/*/*.wal coordination/*/*/*.segment")
 			}
 			c.loseMetadata("missing", "rm -rf coordination schema.DAT")
 		})

@@ -109,7 +109,7 @@ durable_queue(Name) ->
 init(#{system_config := #{name := ?SYSTEM}, id := {Server, _}, uid := UID,
        ra_event_formatter := {_, _, [Name]}} = Config) ->
     try
-        ra_server:init(Config)
+        ra_server:init(without_negative_limit(Config))
     catch
         exit:{corrupt_log, _, _} = Gap:Stack ->
             _ = file:write_file(filename:join(directory(UID), ?TRUNCATED), <<>>), % The next start tries again.
@@ -119,6 +119,14 @@ init(#{system_config := #{name := ?SYSTEM}, id := {Server, _}, uid := UID,
     end;
 init(Config) ->
     ra_server:init(Config).
+
+%% RabbitMQ 4.0 only understands a delivery limit of -1 as "no limit" in the command that follows a declaration. A
+%% queue that starts again with empty replicas lacks that command, and would drop every message that is returned.
+-spec without_negative_limit(ra_server:ra_server_config()) -> ra_server:ra_server_config().
+without_negative_limit(#{machine := {module, Module, #{delivery_limit := Limit} = Settings}} = Config) when Limit < 0 ->
+    Config#{machine := {module, Module, Settings#{delivery_limit := undefined}}};
+without_negative_limit(Config) ->
+    Config.
 
 %% recover runs in the process of every Raft member, after it has created its files and before it first votes or
 %% confirms anything.

@@ -62,8 +62,8 @@ func (d diagnostics) isStranded() bool {
 	return len(d.Peers) == 0 && slices.ContainsFunc(d.Waiting, waitsForKhepri)
 }
 
-// connectToPeers ends the wait of a stranded node, if the other nodes are running. A booting node only connects
-// to the members that its log names, and the log of a node that has lost its write-ahead log may name none.
+// connectToPeers ends the wait of a stranded node, if the other nodes are running. A booting node only
+// connects to the members that its log names, and after the loss of its write-ahead log there may be none.
 func (a *Agent) connectToPeers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, bootSampleInterval)
 	defer cancel()

@@ -55,8 +55,8 @@ func (c *Client) MaxMessageSize(ctx context.Context, node string) (int64, error)
 	return bytes, err
 }
 
-// Connect makes a node try to connect to other nodes, and does not wait for the result. It also works while the
-// node is booting.
+// Connect makes a node try to connect to other nodes, and does not wait for the result. It also works while
+// the node is booting.
 func (c *Client) Connect(ctx context.Context, node string, peers []string) error {
 	return c.call(ctx, node, "connect", map[string]any{"peers": peers}, nil)
 }

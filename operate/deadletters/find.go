@@ -110,7 +110,7 @@ func Find(ctx context.Context, c *cluster.Cluster) ([]rabbitmq.QueueName, error)
 	return names, err
 }
 
-// withoutConsumers returns the candidates that still exist, and have no consumers according to the statistics.
+// withoutConsumers returns the candidates that still exist, and whose statistics show no consumers.
 func withoutConsumers(ctx context.Context, c *cluster.Cluster, all []candidate) ([]candidate, error) {
 	return cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([]candidate, error) {
 		var unconsumed []candidate
@@ -138,9 +138,9 @@ type candidate struct {
 	isLikely bool
 }
 
-// isGoneOrConsumed asks the queue itself, because the statistics are seconds old. They can lack a new consumer,
-// and can still show the one with which the previous command has read the queue. [Queue.detect] deals with a
-// queue that does not respond.
+// isGoneOrConsumed asks the queue itself, because the statistics are seconds old. They can lack a new
+// consumer, and can still show the one with which the previous command has read the queue. [Queue.detect]
+// deals with a queue that does not respond.
 func (q candidate) isGoneOrConsumed(ctx context.Context, broker *messages.Broker) bool {
 	queue, err := broker.Describe(ctx, q.QueueName)
 	return errors.Is(err, messages.ErrNoQueue) || queue.Consumers > 0

@@ -304,9 +304,9 @@ func (c damagedCluster) publish(queues ...string) {
 
 // describe returns the state of each replica of a queue, or the reason why it is not available.
 func (c damagedCluster) describe(queue string) string {
+	overviews := "[ra:member_overview({'%2F_" + queue + "', Node}) || Node <- [node() | nodes()]]."
 	output, err := c.Run(c.t.Context(), rabbitmq.Command{
-		Tool: rabbitmq.CTL, Node: topology.NodeName("rabbit1"), Args: []string{"eval",
-			`[ra:member_overview({Server, Node}) || Server <- ` + servers([]string{queue}) + `, Node <- [node() | nodes()]].`},
+		Tool: rabbitmq.CTL, Node: topology.NodeName("rabbit1"), Args: []string{"eval", overviews},
 	})
 	if err != nil {
 		return err.Error()

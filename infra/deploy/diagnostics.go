@@ -28,6 +28,19 @@ func diagnosticText(message string) string {
 	return strings.ReplaceAll(message, "`pulumi up` again", "`warren up` again")
 }
 
+// statusOf returns the line of progress in one of Pulumi's events, or false if the event has another purpose.
+func statusOf(event pulumistate.Object) (string, bool) {
+	switch diagnostic := event.Object("diagnosticEvent"); {
+	case event["progressEvent"] != nil: // Pulumi downloads or installs a plugin.
+		return event.Object("progressEvent").Text("message"), true
+	case event["stdoutEvent"] != nil:
+		return strings.TrimSpace(event.Object("stdoutEvent").Text("message")), true
+	case diagnostic["ephemeral"] == true && diagnostic.Text("severity") == "info":
+		return diagnosticText(diagnostic.Text("message")), true
+	}
+	return "", false
+}
+
 // withResource puts the name of a container, a volume or a network in front of the text of its diagnostic,
 // unless the text already has it. The Docker provider's errors often do not.
 func withResource(diagnostic pulumistate.Object, text string) string {

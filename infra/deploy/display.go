@@ -104,7 +104,9 @@ func (d *display) handleOutput(line string) {
 		d.printLine(d.stack.opts.Stdout, line)
 		return
 	}
-	switch {
+	switch status, isStatus := statusOf(event); {
+	case isStatus:
+		d.showStatus(status)
 	case event["preludeEvent"] != nil && d.lead != nil:
 		d.lead.Settings = d.stack.deployed.changesTo(event.Object("preludeEvent").Object("config"))
 	case event["resourcePreEvent"] != nil:
@@ -119,10 +121,6 @@ func (d *display) handleOutput(line string) {
 		} else {
 			d.warn(text)
 		}
-	case event["progressEvent"] != nil: // Pulumi downloads or installs a plugin.
-		d.showStatus(event.Object("progressEvent").Text("message"))
-	case event["stdoutEvent"] != nil:
-		d.showStatus(strings.TrimSpace(event.Object("stdoutEvent").Text("message")))
 	case event["summaryEvent"] != nil:
 		d.hasChanges = hasChanges(event.Object("summaryEvent").Object("resourceChanges"))
 	}
@@ -186,8 +184,6 @@ func (d *display) diagnose(diagnostic pulumistate.Object) {
 	case severity == "warning":
 		d.warn(text)
 	case isListOfDefinitions(diagnostic): // The summary has them.
-	case diagnostic["ephemeral"] == true:
-		d.showStatus(text)
 	default:
 		d.printLine(d.stack.opts.Stderr, text)
 	}

@@ -42,10 +42,18 @@ func stepLines(name, role string, operations ...string) (lines string) {
 		"name": name, "labels": []object{{"label": topology.LabelRole, "value": role}},
 	}}
 	for _, operation := range operations {
-		lines += eventLine("resourcePreEvent",
-			object{"metadata": object{"op": operation, "type": state["type"], "old": state, "new": state}})
+		lines += eventLine("resourcePreEvent", object{"metadata": object{
+			"op": operation, "type": state["type"], "old": state, "new": state,
+			"urn":     urnPrefix + pulumistate.ContainerType + "::" + name,
+			"logical": operation != "create-replacement" && operation != "delete-replaced",
+		}})
 	}
 	return lines
+}
+
+// summaryLine returns the last event of a run that consists of one operation.
+func summaryLine(operation string) string {
+	return eventLine("summaryEvent", object{"resourceChanges": object{operation: 1}})
 }
 
 // replay deploys with a fake pulumi that prints events and stderr, and exits with the given status. The last

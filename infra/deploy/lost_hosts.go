@@ -49,7 +49,7 @@ func (s *Stack) checkDeployable(ctx context.Context, st pulumistate.State) error
 			return err
 		}
 	}
-	_, err := s.previewSilently(ctx)
+	_, err := s.runPreview(ctx)
 	return err
 }
 

@@ -72,7 +72,8 @@ func TestARefusedDeploymentForgetsNoHost(t *testing.T) {
 	p := newProject(t, threeHostState)
 	p.FakePulumi(`case "$*" in
 "stack import "*) cat >"$project/state.json" ;;
-"preview "*) echo '{"diagnostics": [{"message": "the ports of h4 are closed"}]}'; exit 255 ;;
+"preview "*) echo '{"diagnosticEvent": {"severity": "error", "message": "the ports of h4 are closed"}}'
+	exit 255 ;;
 esac`)
 	p.Write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n"+
 		"    - {name: h1, engine: \""+startEngine(t, http.StatusOK)+"\"}\n"+

@@ -51,7 +51,7 @@ func (s *Stack) summarize(ctx context.Context) (Summary, error) {
 		return Summary{}, err
 	}
 	s.progress.Printf("Comparing stack %s with its files.", s.name)
-	p, err := s.previewSilently(ctx)
+	p, err := s.runPreview(ctx)
 	if err != nil {
 		fmt.Fprint(s.opts.Stderr, Summary{Warnings: p.messages("warning")}.sections())
 		return Summary{}, err
@@ -73,19 +73,42 @@ func (s *Stack) showSummary(ctx context.Context) (Summary, error) {
 	return summary, err
 }
 
-// previewResult is the output of `pulumi preview --json`.
-type previewResult pulumistate.Object
+// streamEvents makes `pulumi preview --json` print events as `pulumi up --json` does, instead of one document
+// at the end.
+const streamEvents = "PULUMI_ENABLE_STREAMING_JSON_PREVIEW=true"
 
-// previewSilently previews the deployment without printing anything. It fails if the stack cannot be
-// deployed.
-func (s *Stack) previewSilently(ctx context.Context) (p previewResult, err error) {
+// previewResult is what the events of a preview have said.
+type previewResult struct {
+	config, changeCounts pulumistate.Object
+	// steps has one step for each resource, even if Pulumi takes three to replace it.
+	steps, diagnostics []pulumistate.Object
+}
+
+// runPreview previews the deployment, and only prints its progress, such as that of pulling an image. It
+// fails if the stack cannot be deployed.
+func (s *Stack) runPreview(ctx context.Context) (previewResult, error) {
+	var p previewResult
+	d := &display{stack: s}
+	events := &lineWriter{handle: func(line string) {
+		var event pulumistate.Object
+		if err := json.Unmarshal([]byte(line), &event); err != nil {
+			d.printLine(s.opts.Stderr, line)
+		} else if status, isStatus := statusOf(event); isStatus {
+			d.showStatus(status)
+		} else {
+			p.record(event)
+		}
+	}}
 	args := append([]string{"preview", "--json", "--color", "never"}, s.operationFlags()...)
-	output, err := s.pulumi(ctx, s.root, nil, args...)
-	parseErr := json.Unmarshal(output, &p) // A failed preview also prints JSON, with the diagnostics.
-	if err == nil {
-		return p, parseErr
+	command := s.quietCommand(ctx, s.root, args)
+	command.Env = append(command.Env, streamEvents)
+	command.Stdout = events
+	err := s.runQuietCommand(ctx, args[0], command)
+	events.flush()
+	if err == nil && p.changeCounts == nil {
+		return p, errors.New("`pulumi preview` ended without a summary: run `warren preview -- --diff` to see why")
 	}
-	if ctx.Err() != nil || errors.Is(err, project.ErrPassphrase) {
+	if err == nil || ctx.Err() != nil || errors.Is(err, project.ErrPassphrase) {
 		return p, err
 	}
 	// A program that does not compile, or that panics, only writes to its standard output and error.
@@ -93,9 +116,22 @@ func (s *Stack) previewSilently(ctx context.Context) (p previewResult, err error
 	return p, s.refusal(cmp.Or(project.Redact(reason, s.backend), err.Error()))
 }
 
-// diagnostics returns the messages of the Pulumi program, including its list of changed definitions.
-func (p previewResult) diagnostics() (text string) {
-	for _, d := range pulumistate.Object(p).List("diagnostics") {
+func (p *previewResult) record(event pulumistate.Object) {
+	switch step := event.Object("resourcePreEvent").Object("metadata"); {
+	case step["logical"] == true:
+		p.steps = append(p.steps, step)
+	case event["preludeEvent"] != nil:
+		p.config = event.Object("preludeEvent").Object("config")
+	case event["diagnosticEvent"] != nil && event.Object("diagnosticEvent").Text("severity") != "debug":
+		p.diagnostics = append(p.diagnostics, event.Object("diagnosticEvent"))
+	case event["summaryEvent"] != nil:
+		p.changeCounts = event.Object("summaryEvent").Object("resourceChanges")
+	}
+}
+
+// programOutput returns the messages of the Pulumi program, with its list of changed definitions.
+func (p *previewResult) programOutput() (text string) {
+	for _, d := range p.diagnostics {
 		if message := diagnosticText(d.Text("message")); message != "" {
 			text += message + "\n"
 		}
@@ -104,9 +140,9 @@ func (p previewResult) diagnostics() (text string) {
 }
 
 // messages returns the texts of the distinct diagnostics with the given severities.
-func (p previewResult) messages(severities ...string) (messages []string) {
-	for _, d := range pulumistate.Object(p).List("diagnostics") {
-		text, severity := diagnosticText(d.Text("message")), cmp.Or(d.Text("severity"), "info")
+func (p *previewResult) messages(severities ...string) (messages []string) {
+	for _, d := range p.diagnostics {
+		text, severity := diagnosticText(d.Text("message")), d.Text("severity")
 		if text == "" || !slices.Contains(severities, severity) || isListOfDefinitions(d) {
 			continue
 		}
@@ -120,17 +156,17 @@ func (p previewResult) messages(severities ...string) (messages []string) {
 	return messages
 }
 
-func (p previewResult) summary(stack string, deployed deployedSettings, definitions []string) Summary {
+func (p *previewResult) summary(stack string, deployed deployedSettings, definitions []string) Summary {
 	// The lists are not nil, so that they are encoded as [] if they are empty.
 	summary := Summary{
-		Stack: stack, HasChanges: hasChanges(pulumistate.Object(p).Object("changeSummary")),
-		Settings:    append([]SettingChange{}, deployed.changesTo(pulumistate.Object(p).Object("config"))...),
+		Stack: stack, HasChanges: hasChanges(p.changeCounts),
+		Settings:    append([]SettingChange{}, deployed.changesTo(p.config)...),
 		Resources:   []ResourceChange{},
 		Definitions: append([]string{}, definitions...),
 		Warnings:    append([]string{}, p.messages("warning")...),
 	}
-	for _, step := range pulumistate.Object(p).List("steps") {
-		change, isChange := resourceChangeOf(step.Text("op"), step.Object("oldState"), step.Object("newState"))
+	for _, step := range p.steps {
+		change, isChange := resourceChangeOf(step.Text("op"), step.Object("old"), step.Object("new"))
 		if isChange && !change.isBookkeeping() {
 			summary.Resources = append(summary.Resources, change)
 			summary.DisconnectsClients = summary.DisconnectsClients || change.DisconnectsClients

@@ -52,11 +52,7 @@ func TestDisruptingAProtectedStackNeedsYesWithoutATerminal(t *testing.T) {
 	up := func(op, role string, yes bool) (output, calls string) {
 		p := newProject(t, `{"deployment": {"resources": [{"type": "`+pulumistate.ContainerType+`"}]}}`)
 		p.Write("Pulumi.dev.yaml", "config: {}")
-		// The script answers `pulumi preview` with a single step, on a container named "c".
-		p.FakePulumi(`[[ $* != "preview "* ]] || { echo [] >"$WARREN_CHANGES"
-	echo '{"steps": [{"op": "` + op + `", "oldState": {"type": "` +
-			pulumistate.ContainerType + `", "inputs": {"name": "c", "labels": [{"label": "warren.role", "value": "` +
-			role + `"}]}}}]}'; exit; }`)
+		p.fakePreview("[]", stepLines("c", role, op)+summaryLine(op))
 		output, _ = p.up(Options{Yes: yes})
 		return output, p.Calls()
 	}
@@ -76,8 +72,7 @@ func TestAProtectedStackShowsItsChangesBeforeItAsks(t *testing.T) {
 	for _, answerErr := range []error{nil, errors.New("declined")} {
 		p := newProject(t, emptyState)
 		p.Write("Pulumi.dev.yaml", "config: {}")
-		p.FakePulumi(`[[ $* != "preview "* ]] || { echo '["+ queue orders"]' >"$WARREN_CHANGES"
-	echo '{"changeSummary": {"update": 1}}'; exit; }`)
+		p.fakePreview(`["+ queue orders"]`, summaryLine("update"))
 		var output *outputBuffer
 		var s *Stack
 		asked := false

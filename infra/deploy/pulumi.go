@@ -123,15 +123,27 @@ func (s *Stack) runOperationTo(
 // pulumi runs a non-interactive Pulumi command in dir. It returns the standard output even if the command
 // fails. The error includes the command's standard error.
 func (s *Stack) pulumi(ctx context.Context, dir string, stdin io.Reader, args ...string) ([]byte, error) {
-	command := s.command(ctx, dir, append([]string{"--non-interactive"}, args...))
-	var stdout, stderr bytes.Buffer
+	command := s.quietCommand(ctx, dir, args)
+	var stdout bytes.Buffer
 	command.Stdin = stdin
 	command.Stdout = &stdout
+	err := s.runQuietCommand(ctx, args[0], command)
+	return stdout.Bytes(), err
+}
+
+// quietCommand returns a Pulumi command that asks no questions.
+func (s *Stack) quietCommand(ctx context.Context, dir string, args []string) *exec.Cmd {
+	return s.command(ctx, dir, append([]string{"--non-interactive"}, args...))
+}
+
+// runQuietCommand runs a Pulumi command, whose standard error only appears in the returned error.
+func (s *Stack) runQuietCommand(ctx context.Context, verb string, command *exec.Cmd) error {
+	var stderr strings.Builder
 	command.Stderr = &stderr
 	if err := runToCompletion(command); err != nil {
-		return stdout.Bytes(), s.pulumiError(ctx, args[0], err, strings.TrimSpace(stderr.String()))
+		return s.pulumiError(ctx, verb, err, strings.TrimSpace(stderr.String()))
 	}
-	return stdout.Bytes(), nil
+	return nil
 }
 
 // pulumiError returns the error to report for a Pulumi command that failed with err and printed stderr.

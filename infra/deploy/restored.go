@@ -40,7 +40,7 @@ func (s *Stack) UpRestored(ctx context.Context) error {
 // archive up to date. Otherwise the error says what the deployment would change, or why it would be refused.
 func (s *Stack) UpdateOutputs(ctx context.Context) error {
 	s.restoring = true
-	p, err := s.previewSilently(ctx)
+	p, err := s.runPreview(ctx)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -50,7 +50,7 @@ func (s *Stack) UpdateOutputs(ctx context.Context) error {
 	if changes := p.clusterChanges(); len(changes) > 0 {
 		list := strings.Join(changes, "\n  ")
 		return outdatedOutputsError("the project's files do not match the cluster: `warren up` would\n  " +
-			list + "\n" + p.diagnostics())
+			list + "\n" + p.programOutput())
 	}
 	return s.deploy(ctx, nil)
 }
@@ -63,8 +63,8 @@ func outdatedOutputsError(reason string) error {
 }
 
 // clusterChanges describes the previewed steps that would change the cluster, as opposed to only its state.
-func (p previewResult) clusterChanges() (changes []string) {
-	for _, step := range pulumistate.Object(p).List("steps") {
+func (p *previewResult) clusterChanges() (changes []string) {
+	for _, step := range p.steps {
 		op, urn := step.Text("op"), step.URN()
 		if op == "same" {
 			continue
@@ -73,7 +73,7 @@ func (p previewResult) clusterChanges() (changes []string) {
 			changes = append(changes, fmt.Sprintf("%s the %s %s", op, kind, urn.Name()))
 		}
 		// The value of this stash starts with the number of definitions that have to be changed.
-		r := step.Object("newState")
+		r := step.Object("new")
 		if r.IsStash(topology.ApplicationResource) && !strings.HasPrefix(r.Object("inputs").Text("input"), "0 ") {
 			changes = append(changes, "change users, queues or other definitions")
 		}

@@ -64,7 +64,7 @@ case "$*" in
 "stack init "*) touch "$project/backend/stacks/$3"; echo "encryptionsalt: made here" >>"Pulumi.$3.yaml" ;;
 "stack export "*) cat "$project/state.json" ;;
 "stack rm "*) rm "$project/backend/stacks/$4" "Pulumi.$4.yaml" ;;
-"preview "*) echo "{}" ;;
+"preview "*) echo '{"summaryEvent": {"resourceChanges": {"same": 1}}}' ;;
 esac`
 	require.NoError(p.t, os.WriteFile(filepath.Join(p.binDir, "pulumi"), []byte(script), 0o700))
 }

@@ -214,10 +214,14 @@ func (c damagedCluster) heldQueues(node string) []string {
 }
 
 func (c damagedCluster) tryEval(ctx context.Context, node, expression string) error {
-	_, err := c.Run(ctx, rabbitmq.Command{
+	_, err := c.valueOf(ctx, node, expression)
+	return err
+}
+
+func (c damagedCluster) valueOf(ctx context.Context, node, expression string) (string, error) {
+	return c.Run(ctx, rabbitmq.Command{
 		Tool: rabbitmq.CTL, Node: topology.NodeName(node), Args: []string{"eval", expression},
 	})
-	return err
 }
 
 func (c damagedCluster) eval(node, expression string) {
@@ -305,9 +309,7 @@ func (c damagedCluster) publish(queues ...string) {
 // describe returns the state of each replica of a queue, or the reason why it is not available.
 func (c damagedCluster) describe(queue string) string {
 	overviews := "[ra:member_overview({'%2F_" + queue + "', Node}) || Node <- [node() | nodes()]]."
-	output, err := c.Run(c.t.Context(), rabbitmq.Command{
-		Tool: rabbitmq.CTL, Node: topology.NodeName("rabbit1"), Args: []string{"eval", overviews},
-	})
+	output, err := c.valueOf(c.t.Context(), "rabbit1", overviews)
 	if err != nil {
 		return err.Error()
 	}

@@ -94,7 +94,8 @@ func TestWhatIsReceivedIsWhatWasSent(t *testing.T) {
 		consumerChannel.deliverRaw(tag, c.rawProperties, m.body)
 		c.ack(publishTag)
 	}
-	p := newTestProducer(t, []string{b.uri()})
+	// On a busy machine, a late confirm would make the producer send a second copy.
+	p := newTestProducer(t, []string{b.uri()}, WithConfirmTimeout(time.Hour))
 	// Check 300 random messages, unless WARREN_SCHEDULES sets another number.
 	setRapidChecks(t, scheduleCount(t, 300))
 	rapid.Check(t, func(rt *rapid.T) {

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
@@ -111,16 +110,6 @@ type Queue struct {
 	examined *classifier
 }
 
-const (
-	// inspectionMemory is how much of a node's memory [Queue.Inspect] may use, in bytes. RabbitMQ keeps every
-	// message that has been read in its memory until the inspection ends, whether or not it was selected.
-	inspectionMemory = 32 << 20
-	// heldMessageMemory is the memory that a node needs for such a message without its body, in bytes.
-	heldMessageMemory = 1 << 10
-	// maxHeldBody is the size of the largest body that a classic queue also keeps in memory, in bytes.
-	maxHeldBody = 12 << 10
-)
-
 // Inspect calls visit for each selected message. All messages stay in the queue, but their order may
 // change. In a long queue, it only examines the messages at the head, and reports that to q.Progress. In a
 // queue that the user has not named, it only visits dead letters.
@@ -130,7 +119,7 @@ func (q Queue) Inspect(ctx context.Context, s Selection, visit func(messages.Mes
 		return err
 	}
 	omitted := map[string]int{}
-	err = q.scan(ctx, s, inspectionMemory, func(m messages.Message) bool {
+	err = q.scan(ctx, s, messages.ScanHead, func(m messages.Message) bool {
 		if reason := objection(m); reason != "" {
 			omitted[reason]++
 			return false
@@ -154,25 +143,20 @@ func (q Queue) objectionUnlessNamed(ctx context.Context, s Selection) (func(mess
 	return func(m messages.Message) string { return c.objection(m, s) }, err
 }
 
-// scan calls accept for each message that matches s, until it has accepted s.Count messages, or until the
-// messages that it has read take up the given number of bytes in a node's memory.
-func (q Queue) scan(ctx context.Context, s Selection, memory int, accept func(messages.Message) bool) error {
-	queue, err := q.describe(ctx)
-	if err != nil {
+// scanner is [messages.Scan] or [messages.ScanHead].
+type scanner func(
+	context.Context, *messages.Broker, rabbitmq.QueueName, progress.Func, func(messages.Message) bool,
+) error
+
+// scan calls accept for each message that matches s, until it has accepted s.Count messages.
+func (q Queue) scan(
+	ctx context.Context, s Selection, read scanner, accept func(messages.Message) bool,
+) error {
+	if _, err := q.describe(ctx); err != nil {
 		return err
 	}
-	examined, selected := 0, 0
-	return messages.Scan(ctx, q.Broker, q.Name, q.Progress, func(m messages.Message) bool {
-		memory -= heldMessageMemory
-		if queue.Type == topology.ClassicQueue {
-			memory -= min(m.Size, maxHeldBody)
-		}
-		if memory < 0 {
-			q.Progress.Printf("Only the first %d of the %d messages in %s were examined, because reading more "+
-				"would take too much of RabbitMQ's memory.", examined, queue.Ready, queue)
-			return false
-		}
-		examined++
+	selected := 0
+	return read(ctx, q.Broker, q.Name, q.Progress, func(m messages.Message) bool {
 		if s.matches(m) && accept(m) {
 			selected++
 		}
@@ -297,7 +281,7 @@ func (q Queue) Delete(
 	kept := map[string]int{}
 	confirmed := Selection{digests: map[digest]bool{}}
 	// A deletion must reach every message, so it only stops if a node is about to run short of memory.
-	err = q.scan(ctx, s, math.MaxInt, func(m messages.Message) bool {
+	err = q.scan(ctx, s, messages.Scan, func(m messages.Message) bool {
 		if reason := objection(m); reason != "" {
 			kept[reason]++
 			return false

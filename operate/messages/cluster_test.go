@@ -542,6 +542,15 @@ func testLowMemoryEndsAScan(n *testNode) {
 	require.NoError(n.t, n.exec("rabbitmqctl", "eval", "{Used, _} = vm_memory_monitor:get_memory_use(bytes), "+
 		"vm_memory_monitor:set_vm_memory_high_watermark({absolute, round(1.02 * Used)})."))
 	assert.ErrorIs(n.t, scan(), errLowMemory)
+	n.awaitReady(from, count)
+	visited, lastReport := 0, ""
+	require.NoError(n.t, ScanHead(n.t.Context(), n.broker, from, func(line string) { lastReport = line },
+		func(Message) bool {
+			visited++
+			return true
+		}))
+	assert.Regexp(n.t, fmt.Sprintf("^Only the first %d of the %d messages .* high watermark", visited, count),
+		lastReport)
 	require.NoError(n.t, n.exec("rabbitmqctl", "set_vm_memory_high_watermark", "0.6"))
 	n.awaitReady(from, count)
 }

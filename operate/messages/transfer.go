@@ -97,25 +97,6 @@ func (t Transfer) Run(ctx context.Context) (Result, error) {
 	return r.result, err
 }
 
-// Scan calls visit for each ready message in a queue, including its details, until visit returns false. All
-// messages stay in the queue. Scan does not reconnect after a failure, so that no message is visited twice.
-func Scan(
-	ctx context.Context, b *Broker, queue rabbitmq.QueueName, report progress.Func, visit func(Message) bool,
-) error {
-	more := true
-	r := &transferRun{lastReport: time.Now(), Transfer: Transfer{
-		From: b, Queue: queue, To: b, Details: true, Progress: report,
-		Done: func() bool { return !more },
-		Decide: func(m Message) Decision {
-			if more {
-				more = visit(m)
-			}
-			return Keep("")
-		},
-	}}
-	return r.execute(ctx, false)
-}
-
 // transferRun holds the state of a running transfer.
 type transferRun struct {
 	Transfer
@@ -130,6 +111,9 @@ type transferRun struct {
 	total, readCount int
 	// maxRead limits total, unless it is 0.
 	maxRead int
+	// endEarly, if set, is told why the nodes lack the memory to read on. The transfer then ends without an
+	// error.
+	endEarly func(err error)
 	// acceptsLowLimit lets the transfer proceed if the source's delivery limit cannot be raised. A message that
 	// has reached the limit is then replaced with a copy instead of being requeued.
 	acceptsLowLimit bool
@@ -295,12 +279,14 @@ func (r *transferRun) readBatch(ctx context.Context) error {
 	}
 	// Messages that are kept stay unacknowledged, and use memory in their queue until the transfer ends.
 	if held := r.readCount - r.result.removedFromSource(); held > maxBatch {
-		err := r.From.checkMemory(ctx)
-		if errors.Is(err, errLowMemory) {
+		switch err := r.From.checkMemory(ctx); {
+		case errors.Is(err, errLowMemory) && r.endEarly != nil:
+			r.endEarly(err)
+			return nil
+		case errors.Is(err, errLowMemory):
 			return wait.Abort(fmt.Errorf("stopped after reading %d messages, to free their memory: %w", r.readCount,
 				err))
-		}
-		if err != nil {
+		case err != nil:
 			return err
 		}
 	}

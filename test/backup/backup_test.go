@@ -731,7 +731,7 @@ func TestABackupWhileOneOfFiveNodesIsDown(t *testing.T) {
 			return err
 		}))
 
-	s.MustFail(`no majority for "three" in /.`, s.archiveCommand("backup", "refused")...)
+	s.MustFail(`no majority for "three" in virtual host "/".`, s.archiveCommand("backup", "refused")...)
 	s.rabbitmqctl("delete_queue", "three")
 	s.T.Log(s.Run(s.archiveCommand("backup", "degraded")...))
 	assert.Equal(t, map[string]outcome{"five": {saved: 100, restored: 100}},

@@ -108,6 +108,7 @@ func TestAChannelLeakOnlyHarmsTheLeakingClient(t *testing.T) {
 			t.Run("on one node, in small connections", func(t *testing.T) { testLeak(t, firstNode, queue, 50) })
 			awaitNoChannels(t, c)
 			t.Run("on all nodes", func(t *testing.T) { testLeak(t, balancer, queue, 500) })
+			awaitNoChannels(t, c)
 			assertUnharmed(t, c, began)
 		})
 	}

@@ -276,7 +276,6 @@ func (o *options) listDeadLetters(
 		groups, err := q.Summarize(cmd.Context(), selection)
 		if err != nil {
 			failures = append(failures, err)
-			continue
 		}
 		all = append(all, groups...)
 	}
@@ -297,10 +296,10 @@ func (o *options) showDeadLetters(
 	// afterwards, because a pager could block the output for hours.
 	matches := []messages.Message{}
 	err := queues[0].Inspect(cmd.Context(), selection, func(m messages.Message) { matches = append(matches, m) })
-	if err != nil {
+	if err != nil && len(matches) == 0 {
 		return err
 	}
-	return o.printMessages(cmd.OutOrStdout(), matches, noMatches)
+	return errors.Join(o.printMessages(cmd.OutOrStdout(), matches, noMatches), err)
 }
 
 // printMessages prints the properties, headers and bodies of messages, or the line ifNone.

@@ -10,13 +10,12 @@ import (
 	"warren/operate/messages"
 )
 
-// Summarize counts the selected messages. They stay in the queue.
+// Summarize counts the selected messages. They stay in the queue. If it fails, it also returns the counts of
+// the messages that it has examined until then.
 func (q Queue) Summarize(ctx context.Context, s Selection) ([]Group, error) {
 	counts := counter{}
-	if err := q.Inspect(ctx, s, func(m messages.Message) { counts.add(q.Name, m) }); err != nil {
-		return nil, err
-	}
-	return counts.groups(), nil
+	err := q.Inspect(ctx, s, func(m messages.Message) { counts.add(q.Name, m) })
+	return counts.groups(), err
 }
 
 // Group counts the messages in a dead-letter queue that have the same source queue and reason.

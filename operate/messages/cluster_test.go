@@ -49,6 +49,7 @@ func TestTransfers(t *testing.T) {
 			t.Run("messages at the delivery limit", func(t *testing.T) { testMessagesAtTheLimitSurvive(n.forTest(t)) })
 			t.Run("streams", func(t *testing.T) { testStreams(n.forTest(t)) })
 			t.Run("low memory", func(t *testing.T) { testLowMemoryEndsAScan(n.forTest(t)) })
+			t.Run("a long queue", func(t *testing.T) { testTheHeadOfALongQueue(n.forTest(t)) })
 			t.Run("alarms", func(t *testing.T) { testAlarms(n.forTest(t)) })
 		})
 	}
@@ -535,24 +536,42 @@ func testLowMemoryEndsAScan(n *testNode) {
 	const count = 3 * maxBatch
 	from := n.declareQueue("from", topology.ClassicQueue, nil)
 	n.publish(from, count, amqp.Publishing{})
-	scan := func() error { return Scan(n.t.Context(), n.broker, from, nil, func(Message) bool { return true }) }
+	visited := 0
+	scan := func() error {
+		visited = 0
+		return Scan(n.t.Context(), n.broker, from, nil, func(Message) bool {
+			visited++
+			return true
+		})
+	}
 	require.NoError(n.t, scan())
 
 	// Lower the watermark to just above the memory that the node uses.
 	require.NoError(n.t, n.exec("rabbitmqctl", "eval", "{Used, _} = vm_memory_monitor:get_memory_use(bytes), "+
 		"vm_memory_monitor:set_vm_memory_high_watermark({absolute, round(1.02 * Used)})."))
-	assert.ErrorIs(n.t, scan(), errLowMemory)
-	n.awaitReady(from, count)
-	visited, lastReport := 0, ""
-	require.NoError(n.t, ScanHead(n.t.Context(), n.broker, from, func(line string) { lastReport = line },
-		func(Message) bool {
-			visited++
-			return true
-		}))
-	assert.Regexp(n.t, fmt.Sprintf("^Only the first %d of the %d messages .* high watermark", visited, count),
-		lastReport)
+	err := scan()
+	require.ErrorIs(n.t, err, errLowMemory)
+	require.ErrorContains(n.t, err, fmt.Sprintf("the first %d of the %d messages", visited, count))
 	require.NoError(n.t, n.exec("rabbitmqctl", "set_vm_memory_high_watermark", "0.6"))
 	n.awaitReady(from, count)
+}
+
+func testTheHeadOfALongQueue(n *testNode) {
+	const (
+		size    = 10 << 10
+		fitting = headMemory / (size + heldMessageMemory)
+	)
+	from := n.declareQueue("from", topology.ClassicQueue, nil)
+	scan := func() error {
+		return ScanHead(n.t.Context(), n.broker, from, nil, func(Message) bool { return true })
+	}
+	n.publish(from, fitting-100, amqp.Publishing{Body: make([]byte, size)})
+	require.NoError(n.t, scan())
+	n.awaitReady(from, fitting-100)
+
+	n.publish(from, 200, amqp.Publishing{Body: make([]byte, size)})
+	require.ErrorIs(n.t, scan(), errHeadMemory)
+	n.awaitReady(from, fitting+100)
 }
 
 func testAlarms(n *testNode) {

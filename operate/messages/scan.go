@@ -28,14 +28,15 @@ const (
 	maxHeldBody = 12 << 10
 )
 
-var errHeadMemory = errors.New("reading more would take too much of RabbitMQ's memory")
+var errHeadMemory = errors.New("reading more would take too much of RabbitMQ's memory. Resend or delete " +
+	"these messages to reach the others, or select fewer with --count")
 
-// ScanHead is like [Scan], but only reads as many messages as the nodes have memory to spare for. If it ends
-// early for that reason, it reports how far it has come, and returns no error.
+// ScanHead is like [Scan], but fails as soon as the messages that it has read take up [headMemory].
 func ScanHead(
 	ctx context.Context, b *Broker, queue rabbitmq.QueueName, report progress.Func, visit func(Message) bool,
 ) error {
 	var r *transferRun
+	var stopErr error
 	visited, memory := 0, 0
 	r = newScan(b, queue, report, func(m Message) bool {
 		memory += heldMessageMemory
@@ -43,17 +44,14 @@ func ScanHead(
 			memory += min(m.Size, maxHeldBody)
 		}
 		if memory > headMemory {
-			r.endEarly(errHeadMemory)
+			stopErr = r.stoppedAfter(visited, errHeadMemory)
 			return false
 		}
 		visited++
 		return visit(m)
 	})
-	r.endEarly = func(err error) {
-		report.Printf("Only the first %d of the %d messages in %s were examined, because %v.",
-			visited, r.total, r.source, err)
-	}
-	return r.execute(ctx, false)
+	err := r.execute(ctx, false)
+	return errors.Join(stopErr, err)
 }
 
 func newScan(

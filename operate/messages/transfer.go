@@ -111,9 +111,6 @@ type transferRun struct {
 	total, readCount int
 	// maxRead limits total, unless it is 0.
 	maxRead int
-	// endEarly, if set, is told why the nodes lack the memory to read on. The transfer then ends without an
-	// error.
-	endEarly func(err error)
 	// acceptsLowLimit lets the transfer proceed if the source's delivery limit cannot be raised. A message that
 	// has reached the limit is then replaced with a copy instead of being requeued.
 	acceptsLowLimit bool
@@ -279,14 +276,11 @@ func (r *transferRun) readBatch(ctx context.Context) error {
 	}
 	// Messages that are kept stay unacknowledged, and use memory in their queue until the transfer ends.
 	if held := r.readCount - r.result.removedFromSource(); held > maxBatch {
-		switch err := r.From.checkMemory(ctx); {
-		case errors.Is(err, errLowMemory) && r.endEarly != nil:
-			r.endEarly(err)
-			return nil
-		case errors.Is(err, errLowMemory):
-			return wait.Abort(fmt.Errorf("stopped after reading %d messages, to free their memory: %w", r.readCount,
-				err))
-		case err != nil:
+		err := r.From.checkMemory(ctx)
+		if errors.Is(err, errLowMemory) {
+			return wait.Abort(r.stoppedAfter(r.readCount, err))
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -329,6 +323,12 @@ func (r *transferRun) readBatch(ctx context.Context) error {
 	// Grow the batch eightfold each time, up to the limits on its number of messages and its size.
 	r.batchSize = max(1, min(8*r.batchSize, maxBatch, maxBatchBytes/largest))
 	return nil
+}
+
+// stoppedAfter returns the error for a pass that has only examined count messages.
+func (r *transferRun) stoppedAfter(count int, cause error) error {
+	return fmt.Errorf("stopped after the first %d of the %d messages in %s, because %w",
+		count, r.total, r.source, cause)
 }
 
 // checkExhausted verifies that a queue which delivered nothing has no ready messages, because an empty

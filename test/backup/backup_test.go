@@ -641,8 +641,10 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		const count = 100_000
 		l := newLedger(s.T)
 		deadLetterAll(l, "jobs", "failed", count, func(d amqp.Delivery) error { return d.Reject(false) })
-		start := time.Now()
-		s.T.Log(s.Run("warren", "dead-letters", "list"), time.Since(start))
+		listing, err := s.Try("warren", "dead-letters", "list")
+		require.Error(s.T, err, "the listing is incomplete")
+		assert.Regexp(s.T, `failed +jobs +rejected +\d+ `, listing)
+		assert.Regexp(s.T, `stopped after the first \d+ of the 100000 messages`, listing)
 		resend := []string{"warren", "dead-letters", "resend", "--queue", "failed", "--from", "jobs"}
 		for _, done := range []int{count / 5, 2 * count / 5} {
 			require.True(s.T, s.killWhen(func(string) bool { return s.readyCount("jobs") > done }, resend...))

@@ -22,6 +22,9 @@ const (
 	// channelMemory is the memory that a node needs for an idle channel. A node with a memory limit of 1 GiB was
 	// killed at 33,000 channels.
 	channelMemory = 28 << 10
+	// closingChannelMemory is what a channel needs in addition while it closes. All channels of a client that
+	// exits do so at once.
+	closingChannelMemory = 7 << 10
 	// nodeSocketMemory is what the kernel holds for a node's connection whose publisher is blocked.
 	nodeSocketMemory = 2 * socketBuffer
 
@@ -114,8 +117,8 @@ func (c *Cluster) DefaultConnectionMax() int {
 }
 
 // channelMemoryShare is the fraction of the memory between an idle node's and the high watermark that
-// channels may use. A connection needs about three times the memory of a channel, so any number of
-// connections that fits below the watermark can have two channels each.
+// channels may use while they all close. A connection needs about three times the memory of a channel, so any
+// number of connections that fits below the watermark can have two channels each.
 const channelMemoryShare = 0.75
 
 // ChannelMax returns the maximum number of AMQP 0-9-1 channels on a node, or 0 if the nodes have no memory
@@ -125,7 +128,8 @@ const channelMemoryShare = 0.75
 // The limit for each connection remains RabbitMQ's default of 2,047, because RabbitMQ refuses a client that
 // asks for more than the limit when it connects.
 func (c *Cluster) ChannelMax() int {
-	return int(max(0, c.watermarkBytes()-idleNodeMemory) * channelMemoryShare / channelMemory)
+	available := max(0, c.watermarkBytes()-idleNodeMemory) * channelMemoryShare
+	return int(available / (channelMemory + closingChannelMemory))
 }
 
 const (

@@ -33,9 +33,9 @@ func TestLimitsFollowTheMemoryLimit(t *testing.T) {
 		walEntries, channels int
 	}{
 		{"none", 0, 0},
-		{"320MiB", 32_768, 1_755},
-		{"1GiB", 104_857, 13_341},
-		{"8GiB", DefaultWALEntries, 131_306},
+		{"320MiB", 32_768, 1_404},
+		{"1GiB", 104_857, 10_673},
+		{"8GiB", DefaultWALEntries, 105_044},
 	} {
 		c := Cluster{Config: Config{MemoryLimit: tc.limit, MemoryHighWatermark: 0.6}}
 		assert.Equal(t, tc.walEntries, c.WALEntries(), tc.limit)

@@ -72,7 +72,7 @@ func TestNodesDoNotStartModulesThatFailedTheSelfTest(t *testing.T) {
 	// agent's port, topology.AgentPort.
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_repair": "/dev/shm/warren-inspection.json",
 		"replica_guard": "/var/lib/rabbitmq/warren-replicas",
-		"node_pulse": 15700, "prompt_election": null, "channel_reserve": 13341, "default_limit": null,
+		"node_pulse": 15700, "prompt_election": null, "channel_reserve": 10673, "default_limit": null,
 		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"], "quick_shutdown": null,
 		"consume_guard": null, "letter_tracker": null, "temp_queues": true, "transit_guard": 35791394,
 		"burst_guard": {"highCredit": 400, "lowCredit": 41, "manyChannels": 52, "portion": 20}}`,

@@ -400,7 +400,7 @@ func TestWarnings(t *testing.T) {
 		"watermark near the limit": {topology.Config{MemoryHighWatermark: 0.9}, "may run out of memory"},
 		"heartbeat too short":      {topology.Config{HeartbeatSeconds: 1}, "close healthy connections"},
 		"more connections than memory": {topology.Config{ConnectionMax: 20_000},
-			"only has memory for 13341 channels"},
+			"only has memory for 10673 channels"},
 	} {
 		cluster, err := New("dev", c.config)
 		require.NoError(t, err, name)

@@ -218,7 +218,8 @@ func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cob
 		"select messages that were dead-lettered more than this long ago")
 	flags.DurationVar(&f.newerThan, "newer-than", 0,
 		"select messages that were dead-lettered less than this long ago")
-	flags.IntVar(&f.selection.Count, "count", 0, "select at most `N` messages, or 0 for no limit")
+	flags.IntVar(&f.selection.Count, "count", 0,
+		"select at most `N` messages of each queue, or 0 for no limit")
 	if name != "list" {
 		flags.BoolVar(&f.selection.All, "all", false, "select all messages")
 	}

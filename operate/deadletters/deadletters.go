@@ -111,8 +111,8 @@ type Queue struct {
 }
 
 // Inspect calls visit for each selected message. All messages stay in the queue, but their order may
-// change. In a long queue, it only examines the messages at the head, and returns an error if it would have to
-// read on. In a queue that the user has not named, it only visits dead letters.
+// change. In a long queue, it only examines the messages at the head, and returns an error if it would have
+// to read on. In a queue that the user has not named, it only visits dead letters.
 func (q Queue) Inspect(ctx context.Context, s Selection, visit func(messages.Message)) error {
 	objection, err := q.objectionUnlessNamed(ctx, s)
 	if err != nil {

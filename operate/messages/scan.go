@@ -28,8 +28,8 @@ const (
 	maxHeldBody = 12 << 10
 )
 
-var errHeadMemory = errors.New("reading more would take too much of RabbitMQ's memory. To stop at the first " +
-	"matches, pass --queue and --count. `warren dead-letters resend` and `delete` can reach the others")
+var errHeadMemory = errors.New("reading more would take too much of RabbitMQ's memory. To stop at the " +
+	"first matches, pass --queue and --count. `warren dead-letters resend` and `delete` can reach the others")
 
 // ScanHead is like [Scan], but fails as soon as the messages that it has read take up [headMemory].
 func ScanHead(

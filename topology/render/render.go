@@ -57,6 +57,9 @@ var templates = template.Must(template.New("").Funcs(template.FuncMap{
 	"join":         strings.Join,
 	"inc":          func(i int) int { return i + 1 },
 	"float":        erlangFloat,
+
+	"maxRecordBytes":    func() int { return topology.MaxRecordBytes },
+	"runtimeParameters": RuntimeParameters,
 }).Option("missingkey=error").ParseFS(templateFiles, "templates/*.tmpl"))
 
 // render executes a template. It panics if the template does not match its data, which the golden file

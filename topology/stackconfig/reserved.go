@@ -131,6 +131,11 @@ var reservations = []reservation{
 		effect: "replaces the definitions that create Warren's users",
 		remedy: "import your definitions into the running cluster with `rabbitmqctl import_definitions`",
 	}, {
+		confKeys:     []string{"runtime_parameters.global"},
+		advancedKeys: []string{"rabbit.runtime_parameters"},
+		effect:       "changes the limits of the global parameters that contain Warren's records",
+		remedy:       "set only runtime_parameters.limits.* in warren:rabbitmqConf",
+	}, {
 		confKeys: []string{
 			"default_user", "default_pass", "default_vhost", "default_permissions", "default_user_tags",
 			"default_users",
@@ -170,7 +175,7 @@ var OverridableKeys = []string{
 	"deprecated_features.permit.transient_nonexcl_queues",
 	"raft.wal_max_size_bytes", "raft.wal_max_entries",
 	"quorum_queue.wal_max_size_bytes", "quorum_queue.wal_max_entries", "channel_max_per_node",
-	"log.file", "handshake_timeout", "ssl_handshake_timeout",
+	"log.file", "handshake_timeout", "ssl_handshake_timeout", "management.http.max_body_size",
 	"tcp_listen_options.backlog", "tcp_listen_options.nodelay", "tcp_listen_options.keepalive",
 	"stream.advertised_host", "stream.advertised_port",
 	"stream.advertised_tls_host", "stream.advertised_tls_port",

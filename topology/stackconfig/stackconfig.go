@@ -33,6 +33,7 @@ func New(stack string, config topology.Config, problems ...topology.Problem) (*t
 	if len(problems) > 0 {
 		return nil, topology.Problems(problems)
 	}
+	keepParameterLimits(cluster)
 	return cluster, nil
 }
 

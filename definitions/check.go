@@ -158,6 +158,11 @@ func (p *parser) checkUser(e entry) {
 		p.addProblem(e.positionOf(KeyPasswordHash), subject, "has an invalid password_hash",
 			"use a hash from `rabbitmqctl hash_password` or from an export, or remove the key")
 	}
+	if p.target.cannotVerify(e.Text(KeyPasswordHash)) {
+		p.addProblem(e.positionOf(KeyPasswordHash), subject,
+			fmt.Sprintf("has a PBKDF2 password_hash, which RabbitMQ %s cannot verify", p.target.Series),
+			"upgrade the stack to RabbitMQ 4.4, or use a SHA-256 hash")
+	}
 	if hashing := e.Text(KeyHashingAlgorithm); hashing != "" &&
 		!slices.Contains(HashingAlgorithms, hashing) {
 		p.addProblem(e.positionOf(KeyHashingAlgorithm), subject,

@@ -253,6 +253,10 @@ func (m *importer) convertUser(user *Item) bool {
 	case name == topology.DefaultUsername && exists:
 		delete(properties, KeyPasswordHash)
 		m.note(*user, "is also the user in this stack's amqpUrl, and keeps the password that it has there")
+	case m.target.cannotVerify(hash):
+		delete(properties, KeyPasswordHash)
+		m.warn(*user, "has a PBKDF2 password_hash, which RabbitMQ %s cannot verify: the stack will generate a "+
+			"password", m.target.Series)
 	case detectAlgorithm(hash) != "":
 		properties[KeyHashingAlgorithm] = detectAlgorithm(hash)
 	case password != "":

@@ -5,8 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"slices"
-
-	"warren/topology"
 )
 
 // password is a password in plain text or, if plain is empty, a RabbitMQ hash of it. The zero value stands
@@ -34,19 +32,21 @@ func seal(key string, p password, like sealedPassword) sealedPassword {
 	if p == (password{}) {
 		return sealedPassword{}
 	}
-	salt := make([]byte, topology.SaltLength)
 	hash := p.hash
 	if p.plain != "" {
+		salt := make([]byte, saltLength(like.Algorithm))
 		likeSalt, _ := base64.StdEncoding.DecodeString(like.Salt) // An invalid salt matches nothing.
 		copy(salt, likeSalt)
 		hash = base64.StdEncoding.EncodeToString(slices.Concat(salt, saltedDigest(like.Algorithm, salt, p.plain)))
 	}
 	decoded, _ := base64.StdEncoding.DecodeString(hash) // The digest identifies even an invalid hash.
+	algorithm := detectAlgorithm(hash)
+	salt := make([]byte, saltLength(algorithm))
 	copy(salt, decoded)
 	mac := hmac.New(sha256.New, []byte(key))
 	mac.Write([]byte(hash))
 	return sealedPassword{
-		Salt: base64.StdEncoding.EncodeToString(salt), Algorithm: detectAlgorithm(hash),
+		Salt: base64.StdEncoding.EncodeToString(salt), Algorithm: algorithm,
 		Digest: base64.StdEncoding.EncodeToString(mac.Sum(nil)),
 	}
 }

@@ -2,6 +2,7 @@ package definitions
 
 import (
 	"crypto/md5"
+	"crypto/pbkdf2"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/sha512"
@@ -148,10 +149,31 @@ func (i Item) hasPassword() bool {
 	return Canonical(WithoutPasswords(i.Properties, "")) != Canonical(i.Properties)
 }
 
-// HashingAlgorithms lists RabbitMQ's password hashing algorithms: SHA-256, SHA-512 and MD5, which is
-// insecure. detectAlgorithm and saltedDigest depend on this order.
+// HashingAlgorithms lists RabbitMQ's password hashing algorithms: SHA-256, SHA-512, MD5, which is
+// insecure, and PBKDF2. detectAlgorithm and saltedDigest depend on this order.
 var HashingAlgorithms = []string{
-	topology.PasswordHashing, "rabbit_password_hashing_sha512", "rabbit_password_hashing_md5",
+	topology.PasswordHashing, "rabbit_password_hashing_sha512", "rabbit_password_hashing_md5", pbkdf2Hashing,
+}
+
+// These are the name and the parameters of the algorithm that RabbitMQ 4.4 has added.
+const (
+	pbkdf2Hashing    = "rabbit_password_hashing_pbkdf2_sha256"
+	pbkdf2Iterations = 600_000
+	pbkdf2SaltLength = 16
+)
+
+// cannotVerify reports whether the target lacks the algorithm of a hash. RabbitMQ would accept the user, and
+// then fail at each login.
+func (t Target) cannotVerify(hash string) bool {
+	return detectAlgorithm(hash) == pbkdf2Hashing && t.Series != (topology.Series{}) && !t.Series.HasPBKDF2()
+}
+
+// saltLength returns the number of bytes of salt at the start of a hash.
+func saltLength(algorithm string) int {
+	if algorithm == pbkdf2Hashing {
+		return pbkdf2SaltLength
+	}
+	return topology.SaltLength
 }
 
 // HashPassword hashes a password as RabbitMQ does, with a random salt.
@@ -168,26 +190,27 @@ func detectAlgorithm(hash string) string {
 	if err != nil {
 		return ""
 	}
-	i := slices.Index([]int{sha256.Size, sha512.Size, md5.Size}, len(decoded)-topology.SaltLength)
-	if i < 0 {
-		return ""
+	for i, digestLength := range []int{sha256.Size, sha512.Size, md5.Size, sha256.Size} {
+		if algorithm := HashingAlgorithms[i]; len(decoded) == saltLength(algorithm)+digestLength {
+			return algorithm
+		}
 	}
-	return HashingAlgorithms[i]
+	return ""
 }
 
 // VerifyPassword reports whether a hash matches a password.
 func VerifyPassword(hash, algorithm, password string) bool {
 	decoded, err := base64.StdEncoding.DecodeString(hash)
-	if err != nil || len(decoded) <= topology.SaltLength {
+	if err != nil || len(decoded) <= saltLength(algorithm) {
 		return false
 	}
-	salt := decoded[:topology.SaltLength]
-	digest := decoded[topology.SaltLength:]
+	salt := decoded[:saltLength(algorithm)]
+	digest := decoded[len(salt):]
 	return subtle.ConstantTimeCompare(digest, saltedDigest(algorithm, salt, password)) == 1
 }
 
-// saltedDigest returns the digest of the salt followed by the password. It uses SHA-256 unless the
-// algorithm is SHA-512 or MD5.
+// saltedDigest returns the digest of the salt followed by the password. It uses SHA-256 if the algorithm
+// is unknown.
 func saltedDigest(algorithm string, salt []byte, password string) []byte {
 	salted := slices.Concat(salt, []byte(password))
 	switch algorithm {
@@ -197,6 +220,9 @@ func saltedDigest(algorithm string, salt []byte, password string) []byte {
 	case HashingAlgorithms[2]:
 		digest := md5.Sum(salted)
 		return digest[:]
+	case pbkdf2Hashing:
+		digest, _ := pbkdf2.Key(sha256.New, password, salt, pbkdf2Iterations, sha256.Size) // The lengths are valid.
+		return digest
 	}
 	digest := sha256.Sum256(salted)
 	return digest[:]

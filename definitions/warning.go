@@ -42,6 +42,7 @@ var queueArguments = map[string][]string{
 
 	"x-max-age": streamOnly, "x-stream-max-segment-size-bytes": streamOnly,
 	"x-initial-cluster-size": streamOnly, "x-stream-filter-size-bytes": streamOnly,
+	"x-stream-initial-offset": streamOnly,
 }
 
 // IsForOtherQueueTypes reports whether an argument is known and is not supported by the given queue type.

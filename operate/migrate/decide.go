@@ -92,8 +92,8 @@ func decide(s situation) decision {
 	case to.immovableReason() != "":
 		return decision{reason: "the stack's queue of this name " + to.immovableReason()}
 	case to.Messages == unknownCount:
-		// A queue that is down may reject messages, which the link would then requeue repeatedly.
-		return decision{link: s.linked && !from.dropsRequeued(),
+		// A queue that is down may reject messages, which would use up their delivery limit. See linkBlocker.
+		return decision{link: s.linked && !from.hasDeliveryLimit(),
 			reason: "the stack cannot count the messages in its queue: run `warren doctor` if this persists"}
 	case linkBlocker(from, to) != "":
 		return decision{reason: linkBlocker(from, to)}
@@ -144,6 +144,9 @@ func (s situation) risk(consumedInStack bool) string {
 		// counts as a delivery of every message that the link had prefetched.
 		return fmt.Sprintf("a message that is too large for the stack would use up its delivery limit: set "+
 			"max_message_size = %d in warren:rabbitmqConf", from.series.DefaultMaxMessageSize())
+	case s.mayHaveOversizeMessage() && s.sample.Failure != "":
+		return "it could not be checked for messages that are too large for the stack (" + s.sample.Failure +
+			"): raise max_message_size in warren:rabbitmqConf"
 	case !s.vhostInUse:
 		return ""
 	case !from.canSample():
@@ -176,7 +179,9 @@ func linkBlocker(from, to queue) string {
 		return "its messages do not fit into the destination, which has a " + limit + ": raise that limit, or " +
 			"consume some messages"
 	}
-	if to.rejectsWhenFull() && from.dropsRequeued() && from.isPublishedTo() {
+	// A shovel returns a rejected message as a failed delivery and receives it again at once, so no limit is
+	// high enough.
+	if to.rejectsWhenFull() && from.hasDeliveryLimit() && from.isPublishedTo() {
 		return "the destination rejects messages when it is full, which would use up this queue's delivery " +
 			"limit: move its producers"
 	}

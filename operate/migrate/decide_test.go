@@ -131,6 +131,10 @@ func TestDecide(t *testing.T) {
 	check("rejecting", wantLink, rejectsWhenFull, hasPublishers)
 	check("rejecting, delivery limit", "would use up", moveRequested, rejectsWhenFull, deliveryLimit,
 		hasPublishers)
+	check("rejecting, high delivery limit", "would use up", rejectsWhenFull, quorum, series(4, 3),
+		oldSetting("delivery-limit", 1e6), hasPublishers)
+	check("rejecting, unlimited deliveries", wantLink, rejectsWhenFull, quorum, series(4, 3),
+		oldSetting("delivery-limit", -1), hasPublishers)
 	check("rejecting, delivery limit, no producers", wantLink, rejectsWhenFull, deliveryLimit)
 
 	check("shorter TTL", "shorter message TTL", newSetting("message-ttl", 5))
@@ -147,9 +151,15 @@ func TestDecide(t *testing.T) {
 	check("old queue down", "cannot count", func(s *situation) { s.from.Messages = unknownCount })
 	check("new queue down", "cannot count", linked, deliveryLimit,
 		func(s *situation) { s.to.Messages = unknownCount })
+	check("new queue down, high delivery limit", "cannot count", linked, quorum, series(4, 3),
+		oldSetting("delivery-limit", 1e6), func(s *situation) { s.to.Messages = unknownCount })
 
 	check("sizes not checked", "have not been checked", moveRequested, largeBacklog)
 	check("sizes checked", wantLink, largeBacklog, sampled)
+	check("sizes not all checked", "could not be checked for messages that are too large", largeBacklog,
+		sampled, func(s *situation) { s.sample.Failure = "only 3 of 10 messages" })
+	check("sizes not all checked, requested", wantLink, largeBacklog, sampled, moveRequested,
+		func(s *situation) { s.sample.Failure = "only 3 of 10 messages" })
 	check("one message too large", "max_message_size", linked, largeBacklog,
 		func(s *situation) { s.sample.Largest = 17 << 20 })
 	// The ten messages average 17 MiB, and the limit is 16 MiB.

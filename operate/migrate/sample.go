@@ -18,9 +18,9 @@ import (
 
 const (
 	// maxSampleMessages and maxSampleBytes limit how much a node of the old cluster has to load for one
-	// sample.
+	// sample. Since 4.3.8, the management API returns no more than these bytes by default.
 	maxSampleMessages = 100
-	maxSampleBytes    = 128 << 20
+	maxSampleBytes    = 64 << 20
 	// directReplyTo is the prefix of the reply addresses that belong to a channel instead of a queue.
 	directReplyTo = "amq.rabbitmq.reply-to"
 )
@@ -40,8 +40,11 @@ type sample struct {
 	// Largest is the size in bytes of the largest message body that was sampled, or that the stack rejected as
 	// too large.
 	Largest int64 `json:"largest,omitempty"`
-	// Failure is the error that RabbitMQ returned instead of the messages.
+	// Failure is the error that RabbitMQ returned instead of the messages, or says that it withheld some.
 	Failure string `json:"failure,omitempty"`
+
+	// withheld is the number of basic.get calls that were requested for this sample, but not made.
+	withheld int
 }
 
 // canSample reports whether messages can be fetched with basic.get and requeued without harm.
@@ -93,7 +96,7 @@ func (m *Migration) takeSamples(ctx context.Context, snap *snapshot, queues []qu
 	return m.updateRecord(ctx, func(r *record) {
 		for _, result := range samples {
 			entry := r.sampleOf(result.Queue)
-			result.Gets = entry.Gets
+			result.Gets = entry.Gets - result.withheld
 			*entry = result
 		}
 		snap.setRecord(*r)
@@ -103,6 +106,8 @@ func (m *Migration) takeSamples(ctx context.Context, snap *snapshot, queues []qu
 // sampledMessage is a message as returned by the management API.
 type sampledMessage struct {
 	Size int64 `json:"payload_bytes"`
+	// Behind is the number of messages that were ready in the queue after this one had been fetched.
+	Behind int `json:"message_count"`
 	// Properties is an object, or an empty list if the message has no properties.
 	Properties json.RawMessage `json:"properties"`
 }
@@ -123,7 +128,17 @@ func (m *Migration) takeSample(ctx context.Context, old clusterView, q queue) (s
 	if err != nil {
 		return sample{}, err
 	}
-	return summarizeSample(old, q.id(), messages), nil
+	return summarizeSample(old, q.id(), messages).cutShort(q.sampleSize(), messages), nil
+}
+
+// cutShort returns the sample as a failure if RabbitMQ has returned fewer messages than were requested,
+// although the queue had more. It does so without an error when it reaches its limit of bytes.
+func (s sample) cutShort(requested int, messages []sampledMessage) sample {
+	if n := len(messages); n > 0 && n < requested && messages[n-1].Behind > 0 {
+		s.Failure = fmt.Sprintf("the management API returned only %d of %d messages", n, requested)
+		s.withheld = requested - n
+	}
+	return s
 }
 
 // summarizeSample turns the messages fetched from a queue into a sample.

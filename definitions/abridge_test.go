@@ -15,3 +15,8 @@ func TestManyChangesHideNoOtherKindOfChange(t *testing.T) {
 		lines[maxListedChanges:])
 	assert.Equal(t, changes[:maxListedChanges], Abridge(changes[:maxListedChanges]))
 }
+
+func TestEveryClosedConnectionIsListed(t *testing.T) {
+	changes := slices.Repeat([]string{"- " + Connections{User: "app"}.String()}, 2*maxListedChanges)
+	assert.Equal(t, changes, Abridge(changes))
+}

@@ -54,8 +54,11 @@ func (c Connections) includes(other Connections) bool {
 	return c.User == other.User && (c.VHost == "" || c.VHost == other.VHost)
 }
 
+// connectionsPrefix starts the description of [Connections].
+const connectionsPrefix = "the connections of "
+
 func (c Connections) String() string {
-	return "the connections of " + ID{Kind: "user", VHost: c.VHost, Name: c.User}.String()
+	return connectionsPrefix + ID{Kind: "user", VHost: c.VHost, Name: c.User}.String()
 }
 
 // PasswordSetting is a password that a stack has besides those of the users in the files.
@@ -114,10 +117,14 @@ func (r AccessRecord) After(change AccessChange) (AccessRecord, error) {
 		}
 	}
 	for _, id := range change.Owned.IDs() {
-		if id.Kind == User && change.isGone(id) {
-			next.Users[id.Name] = next.historyOf(change, id.Name).with(change.Key+id.Name, password{})
-			next.markExtra(id.Name, false)
+		if id.Kind != User || !change.isGone(id) {
+			continue
 		}
+		// A user that was never created has no password to revoke.
+		if _, exists := change.Actual.Find(id); exists || change.Owned.WasDeclared(id) {
+			next.Users[id.Name] = next.historyOf(change, id.Name).with(change.Key+id.Name, password{})
+		}
+		next.markExtra(id.Name, false)
 	}
 	for _, c := range change.Changes {
 		if connections, restricts := c.Restricts(change.Actual); restricts {
@@ -257,6 +264,23 @@ func (r *AccessRecord) disconnect(c Connections) {
 	if !slices.ContainsFunc(r.Disconnect, func(listed Connections) bool { return listed.includes(c) }) {
 		r.Disconnect = append(slices.DeleteFunc(r.Disconnect, c.includes), c)
 	}
+}
+
+// FurtherClosedBy returns the connections that are not in Disconnect, and that a current release of RabbitMQ
+// closes when the changes are made. It closes a user's connections to a virtual host if the user's permission
+// there changes in any way, or if a topic permission is added or changed, but not if one is removed.
+func (r AccessRecord) FurtherClosedBy(changes []Change, actual *Application) []Connections {
+	all := AccessRecord{Disconnect: slices.Clone(r.Disconnect)}
+	for _, c := range changes {
+		if c.Verb == Remove || c.Kind != Permission && c.Kind != TopicPermission {
+			continue
+		}
+		user := c.Want.User()
+		if _, canConnect := actual.Find(ID{Kind: Permission, VHost: c.VHost, Name: user}); canConnect {
+			all.disconnect(Connections{user, c.VHost})
+		}
+	}
+	return all.Disconnect[len(r.Disconnect):]
 }
 
 // Restricts reports whether a change, other than that of a password, takes something away from open

@@ -133,7 +133,8 @@ func diffUser(
 	change func(Verb, ...Difference) Change, want, existing Item, exists bool, owned Owned,
 	passwords map[string]string,
 ) []Change {
-	fingerprint, wasDeclared := owned[want.ID]
+	fingerprint := owned[want.ID]
+	wasDeclared := owned.WasDeclared(want.ID)
 	switch {
 	case !exists && wasDeclared:
 		return []Change{change(Restore, Difference{"user", "present", "deleted"})}
@@ -244,7 +245,30 @@ func (p Plan) Summary() string {
 
 // Owned is a cluster's record of the definitions that were declared from files. For a user, the value is
 // the fingerprint of the password hash at the time of the declaration. For all other kinds it is empty.
+//
+// A definition is recorded before it is declared, so the record can have definitions that do not exist.
 type Owned map[ID]string
+
+// pendingFingerprint stands for the fingerprint of a user whose declaration is not known to have succeeded.
+// If such a user is missing, nobody has deleted it.
+const pendingFingerprint = "pending"
+
+// Claim records a definition that is about to be declared, unless it is already recorded.
+func (o Owned) Claim(id ID) {
+	if _, isOwned := o[id]; isOwned {
+		return
+	}
+	o[id] = ""
+	if id.Kind == User {
+		o[id] = pendingFingerprint
+	}
+}
+
+// WasDeclared reports whether a definition is recorded, other than as a user that has only been claimed.
+func (o Owned) WasDeclared(id ID) bool {
+	fingerprint, isOwned := o[id]
+	return isOwned && fingerprint != pendingFingerprint
+}
 
 // IDs returns the owned definitions in declaration order.
 func (o Owned) IDs() []ID { return slices.SortedFunc(maps.Keys(o), compareIDs) }
@@ -301,8 +325,12 @@ func (o Owned) AfterPlan(plan Plan, skipped []Change, hashes map[string]string) 
 	for _, id := range plan.Present {
 		owned.Add(id, hashes)
 	}
+	skippedIDs := map[ID]bool{}
+	for _, change := range skipped {
+		skippedIDs[change.ID] = true
+	}
 	for _, change := range plan.Changes {
-		wasSkipped := slices.ContainsFunc(skipped, func(c Change) bool { return c.ID == change.ID })
+		wasSkipped := skippedIDs[change.ID]
 		_, wasOwned := o[change.ID]
 		switch {
 		case wasSkipped && wasOwned:

@@ -13,6 +13,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"warren/topology"
 )
 
 // aliasBomb returns a file with levels of maps that each refer to the previous level nine times.
@@ -118,4 +120,15 @@ func FuzzParse(f *testing.F) {
 		f.Add(file)
 	}
 	f.Fuzz(func(t *testing.T, text []byte) { checkReaders(t, text) })
+}
+
+// No entry has fewer values than a queue with only a name, so such queues make the largest record. RabbitMQ
+// limits its size both as JSON and as an Erlang term.
+func TestTheRecordOfTheLargestFileFits(t *testing.T) {
+	const valuesPerEntry = 3
+	id := ID{Kind: Queue, VHost: topology.DefaultVirtualHost}
+	asJSON := len(Canonical(ownedEntry{ID: id}) + ",")
+	const header = 5 // A map and each of its three keys and values have a tag and a length.
+	asTerm := 7*header + len("kind"+"vhost"+"name") + len(id.Kind) + len(id.VHost)
+	assert.Less(t, maxValues/valuesPerEntry*max(asJSON, asTerm)+maxFileSize, topology.MaxRecordBytes)
 }

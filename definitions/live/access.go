@@ -27,6 +27,9 @@ type AccessPlan struct {
 	// the cluster already has that record.
 	Record     definitions.AccessRecord
 	IsRecorded bool
+	// ClosedByRabbitMQ lists the further connections that RabbitMQ closes since 4.3.9 and 4.4.2, because a
+	// permission changes without allowing less. Warren leaves them open on older releases.
+	ClosedByRabbitMQ []definitions.Connections
 }
 
 // PlanAccess determines the access that a plan takes away. It returns an error if the plan would make a
@@ -65,6 +68,8 @@ func (s *State) PlanAccess(
 	var err error
 	access.Record, err = s.access.After(change)
 	access.restrictions = s.restrictionsIn(plan, options.RestoreUsers)
+	access.ClosedByRabbitMQ = access.Record.FurtherClosedBy(
+		slices.Concat(change.Changes, s.grantsBefore(plan, options)), s.Actual)
 
 	// A run that has such a file can tell which items have left it.
 	if !options.Prune && !slices.ContainsFunc(options.Files, isExtraFile) {
@@ -76,12 +81,22 @@ func (s *State) PlanAccess(
 
 	access.IsRecorded = s.hasAccessRecord(access.Record)
 	for _, id := range plan.Present {
-		_, isOwned := s.Owned[id]
-		if !isOwned && (id.Kind == definitions.User || id.Kind == definitions.Permission) {
+		if !s.Owned.WasDeclared(id) && (id.Kind == definitions.User || id.Kind == definitions.Permission) {
 			access.Adopted = append(access.Adopted, id)
 		}
 	}
 	return access, err
+}
+
+// grantsBefore returns the changes that [State.GrantAdministrator] makes before a deployment applies a plan.
+// It takes the administrator's name from the options, because a preview logs in as another user.
+func (s *State) grantsBefore(plan definitions.Plan, options Options) (grants []definitions.Change) {
+	for _, setting := range options.PasswordSettings {
+		if setting.User != "" && len(plan.Changes) > 0 {
+			grants = append(grants, createChangesFor(s.missingGrants(setting.User))...)
+		}
+	}
+	return grants
 }
 
 // restrictionsIn returns the changes of a plan that replace a password, or narrow what a user may do.
@@ -124,6 +139,9 @@ func (a AccessPlan) IsExtra(change definitions.Change) bool {
 
 // takeAccessAway applies the restrictions and the revocations, and closes the connections that they affect.
 func (r *applier) takeAccessAway(ctx context.Context) error {
+	if err := r.claim(ctx, r.access.restrictions); err != nil {
+		return err
+	}
 	if err := r.declareAll(ctx, r.access.restrictions); err != nil {
 		return err
 	}

@@ -250,3 +250,61 @@ func TestTheNextRunClosesTheConnectionsThatAFailedRunHasLeft(t *testing.T) {
 	h.broker.onChange = nil
 	assert.Equal(t, []string{"app-default"}, h.mustDeploy(appFile(""), "first"))
 }
+
+func TestThePlanListsWhatRabbitMQClosesByItself(t *testing.T) {
+	const narrow = "configure: ^a, write: .*, read: ^a"
+	topic := func(read string) string {
+		return appFile(narrow) + "topic_permissions: [{user: app, exchange: amq.topic, write: .*, read: " + read +
+			"}]"
+	}
+	one := []definitions.Connections{{User: "app", VHost: "/"}}
+	for name, test := range map[string]struct {
+		before, after, password string
+		want                    []definitions.Connections
+	}{
+		"no change":                      {appFile(narrow), appFile(narrow), "first", nil},
+		"a wider permission":             {appFile(narrow), appFile(fullAccess), "first", one},
+		"a new permission":               {appFile(""), appFile(narrow), "first", nil},
+		"a topic permission for all":     {appFile(narrow), topic(".*"), "first", one},
+		"a wider topic permission":       {topic("^a"), topic(".*"), "first", one},
+		"a former topic permission":      {topic("^a"), appFile(narrow), "first", nil},
+		"a new topic and its permission": {appFile(""), topic("^a"), "first", nil},
+		// Warren closes these connections, and lists them as such.
+		"a narrower permission":    {appFile(fullAccess), appFile(narrow), "first", nil},
+		"wider, with new password": {appFile(narrow), appFile(fullAccess), "second", nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newHistory(t)
+			h.mustDeploy(test.before, "first")
+			options := Options{WholeStack: true, Prune: true, Passwords: map[string]string{"app": test.password}}
+			desired := parse(t, test.after)
+			plan := definitions.Diff(desired, h.state.Actual, h.state.Owned, options.Passwords)
+			access, err := h.state.PlanAccess(desired, plan, options)
+			require.NoError(t, err)
+			assert.ElementsMatch(t, test.want, access.ClosedByRabbitMQ)
+		})
+	}
+}
+
+func TestUnchangedPermissionsAreNotWritten(t *testing.T) {
+	h := newHistory(t)
+	file := appFile(fullAccess) + "topic_permissions: [{user: app, exchange: amq.topic, write: a, read: a}]\n"
+	h.mustDeploy(file, "first")
+	h.mustDeploy(file+"queues: [{name: q}]", "first")
+	assert.Equal(t, []string{"PUT permissions/v/admin", saveOwnedRequest, "PUT queues/%2F/q"}, h.broker.changes)
+}
+
+// Someone has narrowed the administrator's permission, which a deployment with changes undoes.
+func TestThePlanListsTheAdministratorsConnections(t *testing.T) {
+	state := (&fakeBroker{}).startCluster(t, parse(t, "vhosts: [{name: v}, {name: w}]\nusers: [{name: admin}]\n"+
+		"permissions: [{user: admin, vhost: v, configure: a, write: a, read: a}]"))
+	options := Options{PasswordSettings: []definitions.PasswordSetting{{Key: "k", Password: "p", User: "admin"}}}
+	for file, want := range map[string][]definitions.Connections{
+		"queues: []": nil, "queues: [{name: q}]": {{User: "admin", VHost: "v"}},
+	} {
+		desired := parse(t, file)
+		access, err := state.PlanAccess(desired, definitions.Diff(desired, state.Actual, nil, nil), options)
+		require.NoError(t, err)
+		assert.ElementsMatch(t, want, access.ClosedByRabbitMQ, file)
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -131,8 +132,8 @@ func CheckPasswords(results []Result, passwords map[string]string) error {
 // changes nothing if [State.PlanAccess] fails.
 //
 // The cluster keeps a record of the definitions that are "owned", which means that they were declared from
-// files and may be pruned later. After an error, the results describe the changes that were applied before
-// the error, and the record includes those changes.
+// files and may be pruned later. A definition is in the record from before it is declared until after it has
+// been removed. After an error, the results describe the changes that were applied before the error.
 func (s *State) Apply(
 	ctx context.Context, desired *definitions.Application, options Options,
 ) ([]Result, error) {
@@ -153,14 +154,17 @@ func (s *State) Apply(
 		return nil, err
 	}
 
-	r := &applier{state: s, desired: desired, options: options, access: access, hashes: map[string]string{}}
+	r := &applier{
+		state: s, desired: desired, options: options, access: access, hashes: map[string]string{},
+		ownedBefore: s.Owned,
+	}
 	r.schedule = newSchedule(s.Actual, desired, access.OtherChanges(plan), options.Prune)
 	skipped, err := r.apply(ctx, plan)
 	if err != nil {
 		saveErr := r.recordResults(ctx)
 		return r.results, errors.Join(err, saveErr)
 	}
-	return r.results, s.recordPlan(ctx, plan, skipped, r.hashes)
+	return r.results, r.recordPlan(ctx, plan, skipped)
 }
 
 // apply applies a plan and returns the changes that it skipped.
@@ -178,6 +182,9 @@ func (r *applier) apply(
 		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
 	if err := r.check(ctx, plan); err != nil {
+		return nil, refuse(err)
+	}
+	if err := r.claim(ctx, slices.Concat(r.schedule.declarations...)); err != nil {
 		return nil, refuse(err)
 	}
 	total := len(r.results) + len(r.schedule.changes())
@@ -268,20 +275,24 @@ func isRemoval(change definitions.Change) bool { return change.Verb == definitio
 // virtual host, which may have been a different administrator.
 func (s *State) GrantAdministrator(ctx context.Context) error {
 	administrator := s.cluster.Outputs().Username
-	fullAccess := map[string]any{"configure": ".*", "write": ".*", "read": ".*"}
-	for _, vhost := range s.Actual.OfKind(definitions.VHost) {
-		id := definitions.ID{Kind: definitions.Permission, VHost: vhost.Name, Name: administrator}
-		existing, _ := s.Actual.Find(id)
-		if maps.Equal(requestBody(existing), fullAccess) {
-			continue
-		}
-		err := s.send(ctx, request{
-			method: http.MethodPut, path: Path("permissions", vhost.Name, administrator), body: fullAccess})
-		if err != nil {
-			return fmt.Errorf("granting %s permissions in vhost %s: %w", administrator, vhost.Name, err)
+	for _, grant := range s.missingGrants(administrator) {
+		if err := s.send(ctx, declareRequests(grant, s.Actual, "", "")...); err != nil {
+			return fmt.Errorf("granting %s permissions in vhost %s: %w", administrator, grant.VHost, err)
 		}
 	}
 	return nil
+}
+
+// missingGrants returns a full permission for each virtual host in which a user does not have one.
+func (s *State) missingGrants(user string) (grants []definitions.Item) {
+	for _, vhost := range s.Actual.OfKind(definitions.VHost) {
+		grant := definitions.NewItem(definitions.Permission,
+			map[string]any{"user": user, "vhost": vhost.Name, "configure": ".*", "write": ".*", "read": ".*"})
+		if existing, _ := s.Actual.Find(grant.ID); !maps.Equal(requestBody(existing), requestBody(grant)) {
+			grants = append(grants, grant)
+		}
+	}
+	return grants
 }
 
 // Check returns an error that lists every reason why the plan for the desired definitions cannot be applied
@@ -376,6 +387,10 @@ type applier struct {
 	hashes map[string]string
 	// deletedUsers lists the users that were deleted outside Warren and have not been restored.
 	deletedUsers []string
+	// ownedBefore is the cluster's record of owned definitions as the run has found it.
+	ownedBefore definitions.Owned
+	// uncertain has the IDs of the definitions whose declaration has failed, but may have taken effect.
+	uncertain sync.Map
 	// applied counts the changes that have been made.
 	applied atomic.Int64
 }
@@ -384,28 +399,6 @@ type applier struct {
 func changesPassword(change definitions.Change) bool {
 	return change.Kind == definitions.User && change.Verb == definitions.Update &&
 		definitions.IncludesPassword(change.Differences)
-}
-
-// recordResults adds the changes applied so far to the cluster's record of owned definitions. Without this,
-// a run that fails would leave definitions that no later run recognizes as owned.
-func (r *applier) recordResults(ctx context.Context) error {
-	owned := definitions.Owned{}
-	maps.Copy(owned, r.state.Owned)
-	for _, result := range r.results {
-		switch result.Outcome {
-		case Created, Updated:
-			fingerprint, wasOwned := r.state.Owned[result.ID]
-			owned.Add(result.ID, r.hashes)
-			if wasOwned && result.Kind == definitions.User && !definitions.IncludesPassword(result.Differences) {
-				// Keep the recorded fingerprint of the user's password hash. If the current hash were recorded instead,
-				// a password that was changed outside Warren would no longer be detected.
-				owned[result.ID] = fingerprint
-			}
-		case Removed:
-			delete(owned, result.ID)
-		}
-	}
-	return r.state.saveOwned(ctx, owned)
 }
 
 // needsDeletedUser reports whether a change depends on a user that was deleted and is not being restored.
@@ -448,6 +441,10 @@ func (r *applier) declareAll(ctx context.Context, changes []definitions.Change) 
 			return nil
 		}
 
+		isOneRequest := len(requests[change.ID])+len(r.schedule.truncation.Interim[change.ID]) == 1
+		if !isOneRequest || !wasRejected(err) {
+			r.uncertain.Store(change.ID, true)
+		}
 		var statusErr *rabbitmq.StatusError
 		if errors.As(err, &statusErr) {
 			// The reason may quote a URI that contains a password.
@@ -597,34 +594,6 @@ func (r *applier) passwordHash(change definitions.Change) (hash, algorithm strin
 	}
 	r.hashes[change.Name] = hash
 	return hash, algorithm
-}
-
-// recordPlan updates the cluster's record of owned definitions after a plan has been applied.
-func (s *State) recordPlan(
-	ctx context.Context, plan definitions.Plan, skipped []definitions.Change, hashes map[string]string,
-) error {
-	for _, user := range s.Actual.OfKind(definitions.User) {
-		if _, changed := hashes[user.Name]; !changed {
-			hashes[user.Name] = user.Text("password_hash")
-		}
-	}
-	return s.saveOwned(ctx, s.Owned.AfterPlan(plan, skipped, hashes))
-}
-
-// saveOwned stores the record of owned definitions in the cluster if it has changed. It does so even if ctx
-// has been canceled, because the changes that were applied before the cancellation must be recorded.
-func (s *State) saveOwned(ctx context.Context, owned definitions.Owned) error {
-	if fmt.Sprint(owned) == fmt.Sprint(s.Owned) {
-		return nil
-	}
-	value := map[string]any{"name": definitions.OwnersParameter, "value": owned}
-	path := Path("global-parameters", definitions.OwnersParameter)
-	err := s.send(context.WithoutCancel(ctx), request{method: http.MethodPut, path: path, body: value})
-	if err != nil {
-		return fmt.Errorf("recording the declared definitions: %w", err)
-	}
-	s.Owned = owned
-	return nil
 }
 
 // Restore declares exported definitions in a cluster that has no other definitions. Users get the passwords

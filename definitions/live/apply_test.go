@@ -35,13 +35,10 @@ func TestFailureDoesNotCancelRunningRequests(t *testing.T) {
 	otherRejected := make(chan struct{})
 	slowFinished := make(chan bool, 1)
 	b := &fakeBroker{onChange: func(r *http.Request, change string) int {
-		switch change {
-		case "PUT exchanges/%2F/refused":
+		if change == "PUT exchanges/%2F/refused" {
 			<-slowStarted
 			defer close(otherRejected)
 			return http.StatusBadRequest
-		case saveOwnedRequest:
-			return http.StatusCreated
 		}
 		// This is the request for "slow". Keep it open until shortly after the other request has been rejected.
 		close(slowStarted)
@@ -140,9 +137,12 @@ func TestAFailureLeavesNoQueueWithoutReplicas(t *testing.T) {
 				},
 			}
 			require.Error(t, declare(t, b, parse(t, "queues: [{name: q, type: quorum}]")))
-			want := []string{"PUT queues/%2F/q"}
+			want := []string{saveOwnedRequest, "PUT queues/%2F/q"}
 			if test.deleted {
 				want = append(want, "DELETE queues/%2F/q")
+			}
+			if test.status == http.StatusBadRequest {
+				want = append(want, saveOwnedRequest) // The queue certainly does not exist.
 			}
 			assert.Equal(t, want, b.changes)
 		})
@@ -179,7 +179,7 @@ permissions: [{user: admin, vhost: mine, configure: .*, write: .*, read: .*}]`)
 		parse(t, "vhosts: [{name: shop}]\nqueues: [{name: q, vhost: shop}]"), Options{})
 	require.NoError(t, err)
 	assert.Equal(t, []string{
-		"PUT permissions/shop/admin", "PUT queues/shop/q", "PUT global-parameters/warren_application",
+		"PUT permissions/shop/admin", saveOwnedRequest, "PUT queues/shop/q", saveOwnedRequest,
 	}, b.changes)
 
 	b = &fakeBroker{}
@@ -202,7 +202,9 @@ func TestPasswordsChangeEvenIfOtherChangesAreRefused(t *testing.T) {
 	require.ErrorContains(t, err, "only passwords and permissions were changed:")
 	require.Len(t, results, 1)
 	assert.Equal(t, Updated, results[0].Outcome)
-	assert.Equal(t, []string{saveAccessRequest, "PUT users/app", saveOwnedRequest, saveAccessRequest}, b.changes)
+	assert.Equal(t, []string{
+		saveAccessRequest, saveOwnedRequest, "PUT users/app", saveOwnedRequest, saveAccessRequest,
+	}, b.changes)
 
 	// The fake broker does not record request bodies, so compute the hash again to check it.
 	id := definitions.ID{Kind: definitions.User, Name: "app"}

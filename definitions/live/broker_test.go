@@ -36,6 +36,9 @@ type fakeBroker struct {
 	// onChange, if set, is called for every request other than GET, and returns the response status. Its
 	// change argument is the request's method and path, such as "PUT queues/%2F/q".
 	onChange func(r *http.Request, change string) int
+	// onRecord takes the place of onChange for the record of owned definitions. If it is nil, the broker
+	// accepts the record.
+	onRecord func(definitions.Owned) int
 	// errorReason, if set, is sent as the "reason" in the response to every request other than GET.
 	errorReason string
 	// lateMessages is the number of messages that a queue contains when it is deleted over AMQP.
@@ -79,6 +82,15 @@ func (b *fakeBroker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b.mutex.Lock()
 	b.changes = append(b.changes, change)
 	b.mutex.Unlock()
+	if change == saveOwnedRequest {
+		var parameter struct{ Value definitions.Owned }
+		if err := json.NewDecoder(r.Body).Decode(&parameter); err != nil {
+			w.WriteHeader(http.StatusBadRequest)
+		} else if b.onRecord != nil {
+			w.WriteHeader(b.onRecord(parameter.Value))
+		}
+		return
+	}
 	// Read the body, because net/http cancels the context of an abandoned request only after its body has been
 	// read.
 	_, _ = io.Copy(io.Discard, r.Body)

@@ -189,12 +189,18 @@ func (s *State) send(ctx context.Context, requests ...request) error {
 	return nil
 }
 
+// wasRejected reports whether a request that has failed is known to have had no effect.
+func wasRejected(err error) bool {
+	code := rabbitmq.StatusCode(err)
+	return code != 0 && code < http.StatusInternalServerError
+}
+
 // deleteIncomplete is called after the declaration of a queue has failed with declareErr. If the failure
 // has left a quorum queue without online replicas, it deletes that queue. The next declaration would
 // otherwise assume that the queue is complete.
 func (s *State) deleteIncomplete(ctx context.Context, id definitions.ID, declareErr error) error {
-	if code := rabbitmq.StatusCode(declareErr); code != 0 && code < http.StatusInternalServerError {
-		return nil // The request was rejected, so it did not create a queue.
+	if wasRejected(declareErr) {
+		return nil
 	}
 	ctx = context.WithoutCancel(ctx)
 	queue, err := observe.Queue(ctx, s.cluster.RabbitMQ(), s.node.NodeName,

@@ -61,7 +61,7 @@ queues: [{name: .., arguments: {x-ha-policy: all, x-dead-letter-exchange: gone}}
 	require.NoError(t, err)
 	// The topic permission and the queue can only be declared through the import endpoint, so each causes one
 	// "POST definitions".
-	assert.Equal(t, []string{"PUT users/guest", "POST definitions", "POST definitions"}, b.changes[1:4])
+	assert.Equal(t, []string{"PUT users/guest", "POST definitions", "POST definitions"}, b.changes[2:5])
 }
 
 // ForeignDefinitions lists the cluster's definitions that the given file does not contain, or specifies

@@ -53,5 +53,9 @@ func describeAccess(access live.AccessPlan) []string {
 	for _, connections := range access.Record.Disconnect {
 		lines = append(lines, "- "+connections.String())
 	}
+	for _, connections := range access.ClosedByRabbitMQ {
+		lines = append(lines, "- "+connections.String()+
+			"\n    since 4.3.9 and 4.4.2, RabbitMQ closes them at any change of a permission")
+	}
 	return lines
 }

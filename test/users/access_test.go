@@ -77,12 +77,20 @@ func TestAccessIsTakenAway(t *testing.T) {
 	s.WriteFile("staff.yaml", []byte(staffAfter))
 	preview, err := s.Pulumi.Preview(t.Context(), optpreview.SuppressProgress())
 	require.NoError(t, err)
-	for _, line := range []string{"- user leaver", "- the connections of user narrowed in vhost /"} {
+	for _, line := range []string{
+		"- user leaver", "- the connections of user narrowed in vhost /",
+		"- the connections of user widened in vhost /",
+	} {
 		assert.Contains(t, preview.StdOut, line)
 	}
 	s.MustUp()
 	requireClosed(t, leaver, narrowed)
-	requireOpen(t, admin, app, elsewhere, widened)
+	requireOpen(t, admin, app, elsewhere)
+	if closesAtAnyChange(t, before) {
+		requireClosed(t, widened)
+		widened = connect(t, before, before.Users["widened"].AMQPURL)
+	}
+	requireOpen(t, widened)
 	assert.ErrorIs(t, logIn(t, before.Users["leaver"].AMQPURL, before), amqp.ErrCredentials)
 	assert.Equal(t, 3, count(t, before, "old"), "the queue that has left the files keeps its messages")
 

@@ -53,6 +53,11 @@ config:
     type: object
     description: Additional files for the nodes, as a map from the path in the container to the content.
     default: {}
+  acceptLostFeatures:
+    type: array
+    items: {type: string}
+    description: The features without which the stack may run if they fail the self-test.
+    default: []
   protect:
     type: boolean
     description: Whether the stack is protected against accidental destruction and fault injection.

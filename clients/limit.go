@@ -45,10 +45,9 @@ func (c *Consumer) needsProtection(ctx context.Context, sub *subscription, d *am
 }
 
 // hasDefaultLimit reports whether the broker drops messages at a delivery limit that nobody has stated.
-// Warren's nodes do not.
 func hasDefaultLimit(conn *transport.Conn) bool {
 	major, _, known := parseVersion(conn.Property("version"))
-	return known && major >= 4 && !isWarrenNode(conn)
+	return known && major >= 4 && conn.Property(limitsProperty) != explicitLimits
 }
 
 // maxQueueArguments is more than the number of arguments that a quorum queue supports.

@@ -14,6 +14,10 @@ import (
 const (
 	// nodeProperty is the node's name. RabbitMQ itself reports it only over AMQP 1.0.
 	nodeProperty = "node"
+	// limitsProperty is explicitLimits if no queue of the node drops a message at a delivery limit that nobody
+	// has stated.
+	limitsProperty = "delivery_limits"
+	explicitLimits = "explicit"
 	// majorityProperty lists the nodes of the majority that the node belongs to, separated by commas. It is
 	// noMajority if the node is in a minority or has lost its queues.
 	majorityProperty = "majority"
@@ -24,7 +28,7 @@ const (
 func nodeName(conn *transport.Conn) string { return conn.Property(nodeProperty) }
 
 // isWarrenNode reports whether Warren has deployed the node at the other end of conn.
-func isWarrenNode(conn *transport.Conn) bool { return conn.Property("delivery_limits") == "explicit" }
+func isWarrenNode(conn *transport.Conn) bool { return conn.Property(limitsProperty) != "" }
 
 const (
 	// maxIdleFactor is how many times longer the interval between two checks can become on an idle connection.

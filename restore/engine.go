@@ -5,10 +5,9 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 
 	cerrdefs "github.com/containerd/errdefs"
+	"golang.org/x/mod/semver"
 
 	"warren/internal/engine"
 	"warren/internal/english"
@@ -75,8 +74,8 @@ func checkImage(
 	if !known {
 		return fmt.Errorf("the archive names the unknown RabbitMQ version %q", h.RabbitMQ)
 	}
-	selfTest, err := tempnode.SelfTest(ctx, docker, image, series, func() {
-		progress.Printf("Testing the image %s.", image)
+	selfTest, err := tempnode.SelfTest(ctx, docker, tempnode.SelfTestOptions{
+		Image: image, Series: series, OnStart: func() { progress.Printf("Testing the image %s.", image) },
 	})
 	if err != nil {
 		return fmt.Errorf("testing the image %s: %w", image, err)
@@ -88,30 +87,23 @@ func checkImage(
 		return fmt.Errorf("the image %s cannot restore the archive: %w. The nodes ran the image %s", image, err,
 			h.Image)
 	}
-	if reason, failed := selfTest.FailureReason(topology.FeatureBackup); failed {
-		return fmt.Errorf("the image %s has failed Warren's self-test for restores (%s). The nodes ran the "+
-			"image %s", image, reason, h.Image)
+	if err := selfTest.Check(topology.FeatureBackup); err != nil {
+		return fmt.Errorf("the image %s cannot restore the archive: %w. The nodes ran the image %s", image, err,
+			h.Image)
 	}
 	return nil
 }
 
-// checkVersion checks the RabbitMQ version that an image contains. It returns an error unless that version
-// belongs to the same release series as the version that wrote the archive, and is not older.
+// checkVersion checks the RabbitMQ version that an image contains. It returns an error unless RabbitMQ can
+// be upgraded to that version in one step from the version that wrote the archive.
 func checkVersion(h archive.Header, image, version string) error {
-	parse := func(version string) (parts [3]int) {
-		for i, field := range strings.SplitN(version, ".", len(parts)) {
-			parts[i], _ = strconv.Atoi(field) // Anything but a number counts as 0.
-		}
-		return parts
-	}
-	actual := parse(version)
-	required := parse(h.RabbitMQ)
-	sameSeries := actual[0] == required[0] && actual[1] == required[1]
-	if version != "" && sameSeries && actual[2] >= required[2] {
+	written, _ := topology.SeriesOfTag(h.RabbitMQ)
+	series, isKnown := topology.SeriesOfTag(version)
+	if isKnown && written.SupportsUpgradeTo(series) && semver.Compare("v"+version, "v"+h.RabbitMQ) >= 0 {
 		return nil
 	}
 	return fmt.Errorf("the archive was written by RabbitMQ %s, and the image %s contains %q. A restore needs "+
-		"the same version or a later one of the same series. The nodes ran the image %s",
+		"the same version, or a later one of the same or the next series. The nodes ran the image %s",
 		h.RabbitMQ, image, version, h.Image)
 }
 

@@ -9,11 +9,12 @@ import (
 	"warren/operate/backup/archive"
 )
 
-func TestImageMustBeOfTheSameSeriesAndNotOlder(t *testing.T) {
+func TestImageMustBeTheSameReleaseOrOneUpgradeLater(t *testing.T) {
 	// The archive was written by RabbitMQ 4.3.6. Each key is the RabbitMQ version in the image that is to
 	// restore it.
 	for version, accepted := range map[string]bool{
-		"4.3.6": true, "4.3.10": true, "4.3.5": false, "4.2.9": false, "4.4.6": false, "": false,
+		"4.3.6": true, "4.3.10": true, "4.3.5": false, "4.2.9": false, "4.4.2": true, "4.6.0": false,
+		"": false,
 	} {
 		assert.Equal(t, accepted, checkVersion(archive.Header{RabbitMQ: "4.3.6"}, "image", version) == nil, version)
 	}

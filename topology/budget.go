@@ -183,15 +183,6 @@ func (c *Cluster) FlowControl() FlowControl {
 	return f
 }
 
-// TransitMemory returns the bytes of large messages that a node's publishers may have on their way to a
-// queue, or 0 if the nodes have no memory limit. An alarm cannot stop these messages, and those of three
-// nodes can all be for one queue. Together, they fit into the part of that queue's node that the budget
-// leaves free, even while it holds a second copy. See transit_guard.erl.
-func (c *Cluster) TransitMemory() int {
-	const nodes, copies = 3, 2
-	return int(c.freeMemory() / (nodes * copies))
-}
-
 // minBalancerMemory is the least memory that a host must have for HAProxy, in bytes.
 const minBalancerMemory = 256 << 20
 

@@ -34,6 +34,9 @@ type Config struct {
 	// Files contains additional files for the nodes. It maps each path in the container to the file's content,
 	// which may be secret.
 	Files map[string]string
+	// AcceptLostFeatures lists the features that protect messages, and without which the stack may run if they
+	// do not work with its image.
+	AcceptLostFeatures []Feature
 	// Protect prevents the stack from being destroyed, and faults from being injected into it. Nil means true.
 	Protect *bool
 

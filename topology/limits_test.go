@@ -80,11 +80,3 @@ func TestTheDefaultPrefetchFollowsTheMemoryLimit(t *testing.T) {
 		assert.Equal(t, want, c.DefaultPrefetch(), limit)
 	}
 }
-
-func TestTheMessagesInTransitOfThreeNodesFitAboveTheBudget(t *testing.T) {
-	for _, limit := range []Size{"320MiB", "1GiB", "64GiB"} {
-		c := Cluster{Config: Config{MemoryLimit: limit}}
-		assert.InDelta(t, limit.Bytes()*20/100, 3*2*c.TransitMemory(), 6, limit)
-	}
-	assert.Zero(t, (&Cluster{Config: Config{MemoryLimit: "none"}}).TransitMemory())
-}

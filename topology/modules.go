@@ -7,8 +7,8 @@ import "strings"
 const (
 	// ModuleNodePulse reports the node's state to its agent. Its argument is the agent's UDP port.
 	ModuleNodePulse = "node_pulse"
-	// ModuleNodeRepair inspects the node for stopped replicas and virtual hosts. It needs ModuleNodePulse. Its
-	// argument is the path of the file from which the agent reads the result.
+	// ModuleNodeRepair inspects the node for stopped replicas and virtual hosts. Its argument is the path of
+	// the file from which the agent reads the result.
 	ModuleNodeRepair = "node_repair"
 	// ModuleReplicaGuard keeps replicas that have lost their data from voting. Its argument is [LedgerPath].
 	ModuleReplicaGuard = "replica_guard"
@@ -26,9 +26,6 @@ const (
 	ModuleChannelReserve = "channel_reserve"
 	// ModuleBurstGuard lets a memory alarm stop publishers in time. Its argument is [Cluster.FlowControl].
 	ModuleBurstGuard = "burst_guard"
-	// ModuleTransitGuard limits the bytes of large messages on their way to a queue. Its argument is
-	// [Cluster.TransitMemory].
-	ModuleTransitGuard = "transit_guard"
 	// ModuleConsumeGuard keeps the Go client from subscribing to a queue without a majority. It takes no
 	// argument.
 	ModuleConsumeGuard = "consume_guard"

@@ -193,6 +193,9 @@ const (
 	// ModulesVariable lists the Erlang modules of Warren that a node's agent starts in the node. It contains a
 	// JSON object that maps each module to its argument.
 	ModulesVariable = "WARREN_MODULES"
+	// DisabledModulesVariable lists the modules that commands must not call on a node, because they have failed
+	// the self-test. The names are separated by commas.
+	DisabledModulesVariable = "WARREN_DISABLED_MODULES"
 	// LogFormatVariable sets the [LogFormat] of the agent in a container.
 	LogFormatVariable = "WARREN_LOG_FORMAT"
 	// AutoRepairVariable, if it is "false", turns off the automatic repairs of a node's agent.

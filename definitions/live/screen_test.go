@@ -57,6 +57,6 @@ func TestScreeningOnlyRemovesWhatTheNodeAccepts(t *testing.T) {
 	assert.Len(t, screen(topology.Outputs{}, answers, errors.New("the node is down")), len(app.Items))
 	assert.Len(t, screen(topology.Outputs{}, "[true]", nil), len(app.Items))
 	var untested topology.Outputs
-	untested.SelfTest.Fail(topology.FeatureDefinitionsCheck, "a function is missing")
+	untested.SelfTest.Fail(topology.FeatureFailure{Feature: topology.FeatureDefinitionsCheck})
 	assert.Len(t, screen(untested, answers, nil), len(app.Items))
 }

@@ -329,7 +329,8 @@ func (d *deployment) runSelfTest(ctx *pulumi.Context) (topology.SelfTest, error)
 		return topology.SelfTest{}, err
 	}
 	return d.Live.TestImage(ctx.Context(), preflight.ImageTest{
-		Engines: d.Engines, Cluster: d.Topology, Pinned: pinned, Test: d.testImage, Progress: showProgress(ctx),
+		Engines: d.Engines, Cluster: d.Topology, Cookie: d.Secrets.ErlangCookie, Pinned: pinned,
+		Test: d.testImage, Progress: showProgress(ctx),
 	})
 }
 

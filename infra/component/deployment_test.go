@@ -13,6 +13,7 @@ import (
 
 	"warren/internal/agentbinary"
 	"warren/internal/engine"
+	"warren/internal/tempnode"
 	"warren/test/enginetest"
 	"warren/test/pulumitest"
 	"warren/topology"
@@ -135,9 +136,7 @@ func newCluster(
 }
 
 // passSelfTest is a replacement for the self-test that passes for every image.
-func passSelfTest(
-	context.Context, *engine.Client, string, topology.Series, func(),
-) (topology.SelfTest, error) {
+func passSelfTest(context.Context, *engine.Client, tempnode.SelfTestOptions) (topology.SelfTest, error) {
 	return topology.SelfTest{ModulesVersion: "test", RabbitMQ: "4.3.6", OTP: 27}, nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"warren/internal/engine"
 	"warren/internal/plan"
 	"warren/internal/rabbitmq/erlang"
+	"warren/internal/tempnode"
 	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -134,8 +135,9 @@ func newImageTest(t *testing.T) *imageTestFixture {
 }
 
 func (fixture *imageTestFixture) selfTest(
-	_ context.Context, _ *engine.Client, image string, _ topology.Series, _ func(),
+	_ context.Context, _ *engine.Client, o tempnode.SelfTestOptions,
 ) (topology.SelfTest, error) {
+	image := o.Image
 	fixture.mu.Lock()
 	defer fixture.mu.Unlock()
 	fixture.tested = append(fixture.tested, image)
@@ -173,6 +175,10 @@ func TestTheSelfTestRunsWhenTheImageOrWarrensErlangChanges(t *testing.T) {
 	require.NoError(t, fixture.deploy())
 	assert.Contains(t, fixture.tested, "old", "Warren has changed")
 
+	fixture.Cluster.RabbitMQConf = "default_queue_type = quorum"
+	require.NoError(t, fixture.deploy())
+	assert.Contains(t, fixture.tested, "old", "the settings have changed")
+
 	// With this variable, the image that the tag points to is deployed instead of the pinned image.
 	t.Setenv(topology.UpgradeVariable, "1")
 	require.NoError(t, fixture.deploy())
@@ -183,15 +189,21 @@ func TestChangesOfOTPAreChecked(t *testing.T) {
 	for _, test := range []struct {
 		// running is the Erlang/OTP version of the existing nodes, and next is that of the new image.
 		running, next int
-		refusal       string
+		// release is the RabbitMQ version in the new image.
+		release, refusal string
 	}{
-		{26, 27, ""},
-		{28, 29, ""},
-		{29, 27, "does not support going back to OTP 27"},
-		{27, 29, "does not support a rolling upgrade from Erlang/OTP 27 to 29"},
-		{24, 27, "cannot form a cluster"},
+		{26, 27, "4.3.5", ""},
+		{28, 29, "4.3.5", ""},
+		{29, 27, "4.3.9", "does not support going back to OTP 27"},
+		{27, 28, "4.3.5", "does not support a rolling upgrade from Erlang/OTP 27 to 28"},
+		{27, 28, "4.3.6", ""},
+		{27, 29, "4.3.6", "does not support a rolling upgrade from Erlang/OTP 27 to 29"},
+		{27, 29, "4.3.9", ""},
+		{27, 29, "4.4.2", ""},
+		{24, 27, "4.3.9", "cannot form a cluster"},
 	} {
 		fixture := newImageTest(t)
+		fixture.versions = map[string]string{"new:4.3": test.release}
 		fixture.otp = map[string]int{"old": test.running, "new:4.3": test.next}
 		if test.refusal == "" {
 			assert.NoError(t, fixture.deploy(), test)

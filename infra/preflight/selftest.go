@@ -2,6 +2,9 @@ package preflight
 
 import (
 	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -14,7 +17,9 @@ import (
 	"warren/internal/parallel"
 	"warren/internal/progress"
 	"warren/internal/rabbitmq/erlang"
+	"warren/internal/tempnode"
 	"warren/topology"
+	"warren/topology/render"
 )
 
 // selfTestTimeout limits a self-test, including the boot of its temporary node. A self-test normally takes
@@ -22,16 +27,15 @@ import (
 const selfTestTimeout = 10 * time.Minute
 
 // ImageTester runs the self-test, which checks Warren's Erlang code against a RabbitMQ image on an engine.
-// It calls begin before it boots a temporary node for the self-test. The real implementation is
-// tempnode.SelfTest, which Go tests replace with a fake.
-type ImageTester func(
-	ctx context.Context, docker *engine.Client, image string, series topology.Series, begin func(),
-) (topology.SelfTest, error)
+// The real implementation is [tempnode.SelfTest], which Go tests replace with a fake.
+type ImageTester func(context.Context, *engine.Client, tempnode.SelfTestOptions) (topology.SelfTest, error)
 
 // ImageTest contains the arguments of [LiveState.TestImage].
 type ImageTest struct {
 	Engines engine.Group
 	Cluster *topology.Cluster
+	// Cookie is the stack's Erlang cookie. It keys the digest of the settings, which can contain secrets.
+	Cookie string
 	// Pinned maps each host name to the ID of the RabbitMQ image that Pulumi's state records for that host.
 	// The nodes keep that image even if its tag has moved, unless [topology.UpgradeVariable] is set.
 	Pinned map[string]string
@@ -42,11 +46,12 @@ type ImageTest struct {
 }
 
 // TestImage determines which of Warren's features work with the RabbitMQ image that the nodes will run. It
-// returns the result of the last deployment if neither the image nor Warren's Erlang code has changed.
+// returns the result of the last deployment if the image, the settings and Warren's Erlang code are the same.
 //
-// The error is an *Error if Warren cannot deploy the image, if the hosts would run different versions, or if
-// the existing nodes cannot be switched to its version of RabbitMQ or Erlang/OTP. If
-// [topology.SkipValidationVariable] is set, no version is checked, and the result for a new image is empty.
+// The error is an *Error if Warren cannot deploy the image, if the stack would lose a feature without its
+// operator's consent, if the hosts would run different versions, or if the existing nodes cannot be switched
+// to the image's version of RabbitMQ or Erlang/OTP. If [topology.SkipValidationVariable] is set, no version
+// is checked, and the result for a new image is empty.
 func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTest, error) {
 	ctx, cancel := context.WithTimeout(ctx, selfTestTimeout)
 	defer cancel()
@@ -65,7 +70,7 @@ func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTe
 	switch {
 	case isCurrent && skip:
 		return last, nil
-	case isCurrent:
+	case isCurrent && last.Settings == t.settingsDigest():
 		// A deployment that has failed may have upgraded nodes without recording its outputs.
 		return last, s.checkReportedVersions(t, last)
 	case skip:
@@ -76,16 +81,21 @@ func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTe
 	if err != nil {
 		return topology.SelfTest{}, err
 	}
-	result.Images = fingerprints
-	if reason, failed := result.FailureReason(topology.FeatureDeployment); failed {
-		return result, &Error{[]string{fmt.Sprintf("the image %s has failed Warren's self-test. Warren needs an "+
-			"internal function that is missing from its RabbitMQ %s, or behaves differently there (%s). Choose "+
-			"another warren:image, or update Warren", t.Cluster.Image, result.RabbitMQ, reason)}}
-	}
+	result.Images, result.Settings = fingerprints, t.settingsDigest()
 	if err := s.checkReportedVersions(t, result); err != nil {
 		return result, err
 	}
-	return result, s.checkPreviousImages(ctx, t, result)
+	if err := s.checkPreviousImages(ctx, t, result); err != nil {
+		return result, err
+	}
+	return result, checkFeatures(t.Cluster, result, last)
+}
+
+// settingsDigest identifies the settings with which the image is tested.
+func (t ImageTest) settingsDigest() string {
+	digest := hmac.New(sha256.New, []byte(t.Cookie))
+	fmt.Fprintf(digest, "%q", render.SelfTestFiles(t.Cluster))
+	return fmt.Sprintf("%.8x", digest.Sum(nil))
 }
 
 // images returns the image that the nodes will run on each engine, in the order of t.Engines. It also
@@ -125,14 +135,19 @@ func (t ImageTest) run(ctx context.Context, images []string) (topology.SelfTest,
 	for i, docker := range t.Engines {
 		name := t.Cluster.Image + OnHost(docker.Host)
 		group.Go(func() (err error) {
-			results[i], err = t.Test(ctx, docker, images[i], t.Cluster.Series, func() {
-				t.Progress.Printf("Testing the image %s.", name)
+			results[i], err = t.Test(ctx, docker, tempnode.SelfTestOptions{
+				Image: images[i], Series: t.Cluster.Series, Cluster: t.Cluster, RepeatsFailures: true,
+				OnStart: func() { t.Progress.Printf("Testing the image %s.", name) },
 			})
-			if err != nil {
+			switch {
+			case err == nil:
+				return nil
+			case errors.Is(ctx.Err(), context.DeadlineExceeded):
+				return outOfTimeError(name, fmt.Sprint("it has not finished after ", selfTestTimeout))
+			default:
 				return &Error{[]string{fmt.Sprintf("Warren's self-test cannot run in the image %s: %v. Choose another "+
 					"warren:image. To deploy this image untested, set %s=1", name, err, topology.SkipValidationVariable)}}
 			}
-			return nil
 		})
 	}
 	if err := group.Wait(); err != nil {
@@ -155,7 +170,7 @@ func (t ImageTest) run(ctx context.Context, images []string) (topology.SelfTest,
 				t.Cluster.QualifiedStack())}}
 		}
 		for _, failure := range result.Failures {
-			combined.Fail(failure.Feature, failure.Reason)
+			combined.Fail(failure)
 		}
 	}
 	return combined, nil
@@ -213,11 +228,11 @@ func (s *LiveState) checkPreviousImages(ctx context.Context, t ImageTest, next t
 			continue
 		}
 		checked = append(checked, image)
-		running, err := t.Test(ctx, t.Engines.On(key.Host), c.Image, series, func() {})
+		running, err := t.Test(ctx, t.Engines.On(key.Host), tempnode.SelfTestOptions{Image: c.Image, Series: series})
 		if err != nil {
 			return fmt.Errorf("determining the versions that %s runs: %w", key.Name, err)
 		}
-		if err := topology.CheckOTPForRollingRestart(running.OTP, next.OTP, t.Cluster.Series); err != nil {
+		if err := topology.CheckOTPForRollingRestart(running.OTP, next); err != nil {
 			return refusal(err, running.OTP)
 		}
 		if err := t.checkPatchRelease(key.Name, running.RabbitMQ, next.RabbitMQ); err != nil {

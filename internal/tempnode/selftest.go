@@ -2,127 +2,114 @@ package tempnode
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
-	"slices"
 
 	"github.com/moby/moby/api/types/mount"
 
 	"warren/internal/engine"
 	"warren/internal/rabbitmq/erlang"
 	"warren/topology"
+	"warren/topology/render"
+	"warren/topology/stackconfig"
 )
 
-// selfTestConf is the rabbitmq.conf of the self-test's node. It makes the node log only errors, because if
-// RabbitMQ exits, [Node.Boot] reports only the beginning of the log, which must therefore show the cause.
-const selfTestConf = "log.console = true\nlog.console.level = error\nlog.file = false\n"
+// SelfTestOptions describes a self-test.
+type SelfTestOptions struct {
+	// Image must be on the engine, and Series is its RabbitMQ series.
+	Image  string
+	Series topology.Series
+	// Cluster has the settings with which the image is tested. Nil selects the default settings.
+	Cluster *topology.Cluster
+	// RepeatsFailures ignores a cached result that has failures.
+	RepeatsFailures bool
+	// OnStart, if set, is called before a node is booted for the test, which takes several seconds.
+	OnStart func()
+}
 
-// SelfTest tests Warren's Erlang modules against the RabbitMQ version in an image, which must be on the
-// engine. It calls onStart before it boots a node for the test, which takes several seconds.
+// SelfTest tests Warren's Erlang modules against the RabbitMQ version in an image.
 //
-// The result depends only on the content of the image and on the version of the modules. A result without
-// failures is therefore stored in the user's cache directory, and the test is not repeated. A feature only
-// counts as failed if it fails twice, because a single failure may be caused by an overloaded machine.
+// The result depends only on the content of the image, the settings and the version of the modules. It is
+// therefore stored in the user's cache directory, unless a test has run out of time.
 //
 // An error means that the test could not run. Features that do not work are listed in the result.
-func SelfTest(
-	ctx context.Context, docker *engine.Client, image string, series topology.Series, onStart func(),
-) (topology.SelfTest, error) {
-	fingerprint, err := docker.ImageFingerprint(ctx, image)
+func SelfTest(ctx context.Context, docker *engine.Client, o SelfTestOptions) (topology.SelfTest, error) {
+	fingerprint, err := docker.ImageFingerprint(ctx, o.Image)
 	if err != nil {
 		return topology.SelfTest{}, err
 	}
-	cache := cacheFile(fmt.Sprintf("%s-%s-%s.json", fingerprint, series, erlang.Version()))
-	if result, found := readResult(cache); found {
-		return result, nil
-	}
-	onStart()
-	result, err := runSelfTest(ctx, docker, image, series)
-	if err != nil && ctx.Err() == nil {
-		// On an overloaded machine, rabbitmqctl can fail to connect to the booting node.
-		result, err = runSelfTest(ctx, docker, image, series)
-	}
-	if err != nil {
-		return topology.SelfTest{}, err
-	}
-	if len(result.Failures) > 0 {
-		second, err := runSelfTest(ctx, docker, image, series)
+	if o.Cluster == nil {
+		// The defaults only depend on the series, which the tag determines.
+		defaults := topology.Config{Image: "rabbitmq:" + o.Series.String()}
+		o.Cluster, err = stackconfig.New(render.SelfTestNode, defaults)
 		if err != nil {
 			return topology.SelfTest{}, err
 		}
-		result.Failures = slices.DeleteFunc(result.Failures, func(f topology.FeatureFailure) bool {
-			return second.Check(f.Feature) == nil
-		})
+	}
+	cache := cacheFile(fingerprint, erlang.Version(), render.SelfTestFiles(o.Cluster))
+	if result, found := readResult(cache); found && (len(result.Failures) == 0 || !o.RepeatsFailures) {
+		return result, nil
+	}
+	if o.OnStart != nil {
+		o.OnStart()
+	}
+
+	nodes := selfTestNodes{docker: docker, image: o.Image, cluster: o.Cluster}
+	result, err := erlang.SelfTest(ctx, nodes.run, o.Series)
+	if err != nil {
+		return topology.SelfTest{}, err
 	}
 	result.Images = []string{fingerprint}
-	if len(result.Failures) == 0 {
+	if !result.RanOutOfTime() {
 		writeResult(cache, result)
 	}
 	return result, nil
 }
 
-// runSelfTest boots a temporary node and runs the test on it once, without using the cache.
-func runSelfTest(
-	ctx context.Context, docker *engine.Client, image string, series topology.Series,
-) (result topology.SelfTest, err error) {
+// selfTestNodes boots the nodes of one self-test.
+type selfTestNodes struct {
+	docker  *engine.Client
+	image   string
+	cluster *topology.Cluster
+}
+
+// run is an [erlang.NewNode]. It makes a second attempt, because rabbitmqctl can fail to connect to a booting
+// node on an overloaded machine. That attempt leaves out the operator's own settings. They can need a plugin
+// or a server, and a log that quotes them must not be shown. [Validate] reports what is wrong with them.
+func (n *selfTestNodes) run(ctx context.Context, test func(context.Context, erlang.Evaluator) error) error {
+	err := n.runOnce(ctx, test)
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	plain := *n.cluster
+	plain.RabbitMQConf, plain.AdvancedConfig, plain.Files = "", nil, nil
+	n.cluster = &plain
+	return n.runOnce(ctx, test)
+}
+
+func (n *selfTestNodes) runOnce(
+	ctx context.Context, test func(context.Context, erlang.Evaluator) error,
+) (err error) {
 	// With its data in memory, the test does not wait for the disk, and does not fail if the disk is nearly
-	// full.
-	inMemory := mount.Mount{Type: mount.TypeTmpfs}
-	node, err := Create(ctx, docker, Options{Image: image, Name: "selftest", Data: inMemory})
+	// full. It is short, and a deployment waits for it, so it gets as much of the CPU as a cluster node.
+	node, err := Create(ctx, n.docker, Options{
+		Image: n.image, Name: render.SelfTestNode, Data: mount.Mount{Type: mount.TypeTmpfs}, IsUrgent: true,
+	})
 	if err != nil {
-		return result, err
+		return err
 	}
 	defer func() { err = errors.Join(err, node.Close()) }()
-	files := []engine.File{
-		{Path: topology.RabbitMQConfPath, Content: selfTestConf},
-		{Path: topology.EnabledPluginsPath, Content: "[].\n"},
-	}
+
 	// Ignore the image's own configuration files, which may need the network or declare queues.
-	env := []string{"RABBITMQ_CONFIG_FILES=/absent", "RABBITMQ_ADVANCED_CONFIG_FILE=/absent"}
-	err = node.Boot(ctx, BootOptions{Files: files, Env: env}, func(ctx context.Context) (err error) {
-		result, err = erlang.SelfTest(ctx, docker.Evaluator(node.ID), series)
-		return err
+	options := BootOptions{Env: []string{"RABBITMQ_CONFIG_FILES=/absent"}}
+	for path, content := range render.SelfTestFiles(n.cluster) {
+		options.Files = append(options.Files, engine.File{Path: path, Content: content})
+	}
+	err = node.Boot(ctx, options, func(ctx context.Context) error {
+		return test(ctx, n.docker.Evaluator(node.ID))
 	})
-	return result, err
-}
-
-// ForgetSelfTests removes all results from the cache, so that every image is tested again.
-func ForgetSelfTests() error { return os.RemoveAll(cacheFile("")) }
-
-// cacheFile returns the path of a file in the cache, or of the cache's directory if name is empty. It
-// returns "" if the user has no cache directory.
-func cacheFile(name string) string {
-	directory, err := os.UserCacheDir()
 	if err != nil {
-		return ""
+		return fmt.Errorf("on a temporary node: %w", err)
 	}
-	return filepath.Join(directory, "warren", "self-tests", name)
-}
-
-func readResult(file string) (result topology.SelfTest, found bool) {
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return topology.SelfTest{}, false
-	}
-	// A file that cannot be parsed counts as missing, because another process may still be writing it.
-	if err := json.Unmarshal(text, &result); err != nil {
-		return topology.SelfTest{}, false
-	}
-	return result, result.HasRun()
-}
-
-// writeResult stores a result in the cache. It ignores errors, because their only effect is that the test
-// runs again.
-func writeResult(file string, result topology.SelfTest) {
-	text, err := json.Marshal(result)
-	if file == "" || err != nil {
-		return
-	}
-	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
-		return
-	}
-	_ = os.WriteFile(file, text, 0o600)
+	return nil
 }

@@ -27,6 +27,8 @@ type Options struct {
 	Memory int64
 	// Data is mounted as the node's data directory. The default is a new volume, which is removed with the node.
 	Data mount.Mount
+	// IsUrgent gives the node as much CPU time as a cluster node, which otherwise takes priority.
+	IsUrgent bool
 }
 
 // Node is the container of a temporary node. RabbitMQ does not run in it until [Node.Boot] is called.
@@ -53,7 +55,9 @@ func Create(ctx context.Context, docker *engine.Client, o Options) (*Node, error
 	}
 	hostConfig.Memory = o.Memory
 	hostConfig.MemorySwap = o.Memory
-	hostConfig.CPUShares = 256 // A cluster node has 1024 shares, so it takes priority.
+	if !o.IsUrgent {
+		hostConfig.CPUShares = 256 // A cluster node has 1024 shares.
+	}
 	return start(ctx, docker, &container.Config{
 		Image: o.Image, Hostname: o.Name, User: "root",
 		Env: []string{topology.ToolArgsVariable + "=" + topology.SmallVMArgs},

@@ -127,8 +127,8 @@ func (d *draft) testImage(ctx context.Context, c *cluster.Cluster, progress prog
 	if err != nil {
 		return err
 	}
-	result, err := tempnode.SelfTest(ctx, d.docker, d.ImageID, series, func() {
-		progress.Printf("Testing the image %s.", d.Image)
+	result, err := tempnode.SelfTest(ctx, d.docker, tempnode.SelfTestOptions{
+		Image: d.ImageID, Series: series, OnStart: func() { progress.Printf("Testing the image %s.", d.Image) },
 	})
 	if err != nil {
 		return fmt.Errorf("testing the image %s: %w", d.Image, err)

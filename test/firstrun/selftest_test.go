@@ -14,6 +14,7 @@ import (
 	"warren/internal/tempnode"
 	"warren/test/livestack"
 	"warren/topology"
+	"warren/topology/stackconfig"
 )
 
 // These are internals of RabbitMQ that Warren depends on. The self-test boots a temporary node from an
@@ -25,49 +26,63 @@ const (
 	// Prompt elections are Warren's feature that starts a queue's leader election as soon as the leader's node
 	// is lost.
 	neededForElections = "ra_server_proc:ping"
+	neededForLossCheck = "rabbit_fifo:peek"
 	// This is not a function, but a key in the state of a quorum queue.
 	neededForMessages = "rabbit_fifo:num_ready_messages"
 )
 
-//cluster:long
-func TestSelfTest(t *testing.T) {
-	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+// failedFeatures runs the self-test, and returns the features that have failed.
+func failedFeatures(t *testing.T, o tempnode.SelfTestOptions) (features []topology.Feature) {
+	t.Helper()
 	client, err := engine.Connect(topology.Host{})
 	require.NoError(t, err)
 	defer client.Close()
-	failedFeatures := func(image, tag string) []topology.Feature {
-		series, _ := topology.SeriesOfTag(tag)
-		start := time.Now()
-		result, err := tempnode.SelfTest(t.Context(), client, image, series, func() {})
-		require.NoError(t, err)
-		t.Logf("RabbitMQ %s on OTP %d: %d ms after booting, %.1f s in total. Failures: %v", result.RabbitMQ,
-			result.OTP, result.Milliseconds, time.Since(start).Seconds(), result.Failures)
-		var features []topology.Feature
-		for _, failure := range result.Failures {
-			features = append(features, failure.Feature)
-		}
-		return features
+	start := time.Now()
+	result, err := tempnode.SelfTest(t.Context(), client, o)
+	require.NoError(t, err)
+	t.Logf("RabbitMQ %s on OTP %d: %d ms after booting, %.1f s in total. Failures: %v", result.RabbitMQ,
+		result.OTP, result.Milliseconds, time.Since(start).Seconds(), result.Failures)
+	for _, failure := range result.Failures {
+		features = append(features, failure.Feature)
 	}
+	return features
+}
 
-	for _, tag := range []string{"3.10", "4.0", "4.3"} {
-		assert.Empty(t, failedFeatures("warren/rabbitmq:"+tag, tag), tag)
-	}
-	// The default image has passed in the loop above, so its result is cached. SelfTest calls the function
-	// only if it starts a test.
-	_, err = tempnode.SelfTest(t.Context(), client, topology.LocalImage, topology.NewestSeries, func() {
-		t.Error("an image that has passed was tested again")
+func TestNoFeatureDependsOnADefaultOfTheImage(t *testing.T) {
+	o := tempnode.SelfTestOptions{Image: buildImage(t, "denying", topology.LocalImage), Series: topology.NewestSeries}
+	assert.Empty(t, failedFeatures(t, o))
+
+	var err error
+	o.Cluster, err = stackconfig.New("prod", topology.Config{
+		Image:        "rabbitmq:" + o.Series.String(),
+		RabbitMQConf: "default_queue_type = quorum\ndeprecated_features.permit.transient_nonexcl_queues = false",
 	})
 	require.NoError(t, err)
+	assert.Empty(t, failedFeatures(t, o), "with the operator's own settings")
+}
 
-	wantFailuresByInternal := map[string][]topology.Feature{
+//cluster:long
+func TestSelfTest(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	for _, tag := range []string{"3.10", "4.0"} {
+		series, _ := topology.SeriesOfTag(tag)
+		assert.Empty(t, failedFeatures(t, tempnode.SelfTestOptions{Image: "warren/rabbitmq:" + tag, Series: series}))
+	}
+
+	for name, want := range map[string][]topology.Feature{
+		"":                   nil,
 		neededForMessages:    {topology.FeatureMessages, topology.FeatureBackup},
 		neededForDeployments: {topology.FeatureDeployment},
 		neededForRestores:    {topology.FeatureBackup},
 		neededForElections:   {topology.FeaturePromptElection},
-	}
-	for name, want := range wantFailuresByInternal {
-		image := buildImage(t, "broken", topology.LocalImage, "RENAME="+name)
-		assert.Equal(t, want, failedFeatures(image, "4.3"), name)
+		neededForLossCheck:   {topology.FeatureLossCheck},
+	} {
+		o := tempnode.SelfTestOptions{
+			Image: buildImage(t, "broken", topology.LocalImage, "RENAME="+name), Series: topology.NewestSeries,
+		}
+		assert.Equal(t, want, failedFeatures(t, o), name)
+		o.OnStart = func() { t.Error("the result for", name, "was not cached") }
+		assert.Equal(t, want, failedFeatures(t, o), name)
 	}
 }
 
@@ -75,7 +90,7 @@ func TestSelfTest(t *testing.T) {
 func TestImagesWithBrokenInternals(t *testing.T) {
 	unusable := buildImage(t, "broken", topology.LocalImage, "RENAME="+neededForDeployments)
 	degraded := buildImage(t, "broken", topology.LocalImage,
-		"RENAME="+neededForRestores+" "+neededForElections)
+		"RENAME="+neededForRestores+" "+neededForElections+" "+neededForLossCheck)
 	const refusal = "rabbit_quorum_queue:transfer_leadership/2 is missing"
 
 	t.Log("a first deployment is refused before anything is created")
@@ -84,8 +99,16 @@ func TestImagesWithBrokenInternals(t *testing.T) {
 	require.ErrorContains(t, err, refusal)
 	s.AssertNothingLeft()
 
-	t.Log("optional features are turned off with a warning")
+	t.Log("a feature that protects messages is only turned off once that has been accepted")
 	s.Configure(map[string]any{"warren:image": degraded})
+	preview, err := s.Warren("preview").CombinedOutput()
+	require.Error(t, err)
+	assert.Contains(t, string(preview), `the feature "loss check" does not work`)
+	assert.Contains(t, string(preview), `warren:acceptLostFeatures: ["loss check","backup"]`)
+	_, err = s.Up(t.Context())
+	require.ErrorContains(t, err, "warren:acceptLostFeatures")
+	s.AssertNothingLeft()
+	s.Configure(map[string]any{"warren:acceptLostFeatures": []string{"loss check", "backup"}})
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
 	assert.Contains(t, result.StdOut, `warning: the feature "prompt elections" does not work`)
@@ -100,6 +123,15 @@ func TestImagesWithBrokenInternals(t *testing.T) {
 		output, _ := s.Warren(command).CombinedOutput() // The exit status depends on other findings.
 		assert.Contains(t, string(output), "prompt elections: is disabled", command)
 	}
+
+	t.Log("without the loss check, the loss of a restart is unknown")
+	_, err = s.Shell("docker exec warren-prod-rabbit1 rabbitmqctl eval 'rabbit_amqqueue:declare(" +
+		`rabbit_misc:r(<<"/">>, queue, <<"local">>), true, false, ` +
+		`[{<<"x-queue-leader-locator">>, longstr, <<"client-local">>}], none, <<"test">>).'`)
+	require.NoError(t, err)
+	stop, err := s.Warren("stop", "rabbit1").CombinedOutput()
+	require.Error(t, err)
+	assert.Contains(t, string(stop), "--accept-loss")
 
 	t.Log("neither a refused backup nor a refused upgrade touches a node")
 	const inspectStartTimes = "docker inspect --format '{{.Id}} {{.State.StartedAt}}' warren-prod-rabbit{1,2,3}"

@@ -137,7 +137,7 @@ func (c *Cluster) StartNode(name string) {
 	}
 	c.start(name, c.Desired(plan.ScopeStart, name), args, map[string]string{
 		topology.RabbitMQConfPath:        render.RabbitMQConf(c.Cluster, node),
-		topology.AdvancedConfigPath:      render.AdvancedConfig(c.Cluster, node),
+		topology.AdvancedConfigPath:      render.AdvancedConfig(c.Cluster, node, topology.SelfTest{}),
 		topology.EnabledPluginsPath:      render.EnabledPlugins(c.Cluster),
 		topology.UploadedDefinitionsPath: definitions,
 	})

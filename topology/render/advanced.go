@@ -12,11 +12,13 @@ import (
 
 // AdvancedConfig renders a node's advanced.config, an Erlang term with the settings that cannot be
 // expressed in rabbitmq.conf.
-func AdvancedConfig(c *topology.Cluster, node topology.Node) string {
+func AdvancedConfig(c *topology.Cluster, node topology.Node, selfTest topology.SelfTest) string {
 	return render("advanced.config.tmpl", struct {
 		detection
 		// NodeName is the Erlang node name.
 		NodeName string
+		// HasDefaultLimit is true if the node's quorum queues drop messages at RabbitMQ's default delivery limit.
+		HasDefaultLimit bool
 		// DefaultPrefetch is [topology.Cluster.DefaultPrefetch].
 		DefaultPrefetch int
 		topology.FlowControl
@@ -24,7 +26,8 @@ func AdvancedConfig(c *topology.Cluster, node topology.Node) string {
 		// for applications that Warren does not configure itself.
 		Custom, CustomOnly map[string]string
 	}{
-		detectionOf(c), node.NodeName(), c.DefaultPrefetch(), c.FlowControl(), c.AdvancedConfig,
+		detectionOf(c), node.NodeName(), selfTest.Check(topology.FeatureDefaultLimit) != nil,
+		c.DefaultPrefetch(), c.FlowControl(), c.AdvancedConfig,
 		customOnlySettings(c),
 	})
 }
@@ -90,6 +93,8 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	if selfTest.Check(topology.FeatureRepairs) == nil {
 		// This module also runs if repairs are turned off, because HAProxy and the doctor use its findings.
 		modules[topology.ModuleNodeRepair] = topology.InspectionPath
+	}
+	if selfTest.Check(topology.FeatureReplicaGuard) == nil {
 		modules[topology.ModuleReplicaGuard] = topology.LedgerPath
 	}
 	if detectionOf(c).PromptElection && selfTest.Check(topology.FeaturePromptElection) == nil {
@@ -104,9 +109,6 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	}
 	if selfTest.Check(topology.FeatureBurstGuard) == nil {
 		modules[topology.ModuleBurstGuard] = c.FlowControl()
-	}
-	if c.TransitMemory() > 0 && selfTest.Check(topology.FeatureTransitGuard) == nil {
-		modules[topology.ModuleTransitGuard] = c.TransitMemory()
 	}
 	if selfTest.Check(topology.FeatureConsumeGuard) == nil {
 		modules[topology.ModuleConsumeGuard] = nil
@@ -134,6 +136,19 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 		panic("render: " + err.Error()) // The values are numbers and strings.
 	}
 	return string(text)
+}
+
+// DisabledModules renders [topology.DisabledModulesVariable]. It only lists the modules that decide about a
+// loss, because the agents call those too. The commands check the other features themselves.
+func DisabledModules(selfTest topology.SelfTest) string {
+	var modules []string
+	if selfTest.Check(topology.FeatureLossCheck) != nil {
+		modules = append(modules, "warren_loss")
+	}
+	if selfTest.Check(topology.FeatureBusyQueues) != nil {
+		modules = append(modules, "warren_persist")
+	}
+	return strings.Join(modules, ",")
 }
 
 // Linux constants for setsockopt.

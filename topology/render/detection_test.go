@@ -74,19 +74,18 @@ func TestNodesDoNotStartModulesThatFailedTheSelfTest(t *testing.T) {
 		"replica_guard": "/var/lib/rabbitmq/warren-replicas",
 		"node_pulse": 15700, "prompt_election": null, "channel_reserve": 10673, "default_limit": null,
 		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"], "quick_shutdown": null,
-		"consume_guard": null, "letter_tracker": null, "temp_queues": true, "transit_guard": 35791394,
+		"consume_guard": null, "letter_tracker": null, "temp_queues": true,
 		"burst_guard": {"highCredit": 400, "lowCredit": 41, "manyChannels": 52, "portion": 20}}`,
 		render.ErlangModules(cluster, selfTest))
-	selfTest.Fail(topology.FeaturePromptElection, "a function is missing")
-	selfTest.Fail(topology.FeatureQuickShutdown, "a function is missing")
-	selfTest.Fail(topology.FeatureChannelReserve, "a function is missing")
-	selfTest.Fail(topology.FeatureBurstGuard, "a function is missing")
-	selfTest.Fail(topology.FeatureTransitGuard, "a function is missing")
-	selfTest.Fail(topology.FeatureConsumeGuard, "a function is missing")
-	selfTest.Fail(topology.FeatureDefaultLimit, "a function is missing")
-	selfTest.Fail(topology.FeatureLetterTracker, "a function is missing")
-	selfTest.Fail(topology.FeatureTempQueues, "a function is missing")
-	selfTest.Fail(topology.FeaturePeerAddresses, "a function is missing")
+	selfTest.Fail(topology.FeatureFailure{Feature: topology.FeaturePromptElection})
+	selfTest.Fail(topology.FeatureFailure{Feature: topology.FeatureQuickShutdown})
+	selfTest.Fail(topology.FeatureFailure{Feature: topology.FeatureChannelReserve})
+	selfTest.Fail(topology.FeatureFailure{Feature: topology.FeatureBurstGuard})
+	selfTest.Fail(topology.FeatureFailure{Feature: topology.FeatureConsumeGuard})
+	selfTest.Fail(topology.FeatureFailure{Feature: topology.FeatureDefaultLimit})
+	selfTest.Fail(topology.FeatureFailure{Feature: topology.FeatureLetterTracker})
+	selfTest.Fail(topology.FeatureFailure{Feature: topology.FeatureTempQueues})
+	selfTest.Fail(topology.FeatureFailure{Feature: topology.FeaturePeerAddresses})
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_repair": "/dev/shm/warren-inspection.json",
 		"replica_guard": "/var/lib/rabbitmq/warren-replicas",
 		"node_pulse": 15700}`,

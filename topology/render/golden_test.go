@@ -105,7 +105,7 @@ func renderAll(t *testing.T, c *topology.Cluster) map[string]string {
 	require.NoError(t, err)
 	files := map[string]string{
 		"rabbitmq.conf":    render.RabbitMQConf(c, c.Nodes[0]),
-		"advanced.config":  render.AdvancedConfig(c, c.Nodes[0]),
+		"advanced.config":  render.AdvancedConfig(c, c.Nodes[0], topology.SelfTest{}),
 		"enabled_plugins":  render.EnabledPlugins(c),
 		"erlang-args":      render.ErlangArgs(c) + "\n",
 		"haproxy.cfg":      render.HAProxyConf(c.Balancers()[0], sampleSecrets),

@@ -16,7 +16,7 @@ func TestTheRoomForRecordsKeepsTheOperatorsParameterLimits(t *testing.T) {
 	effectiveTerm := func(config topology.Config) string {
 		c, err := New("test", config)
 		require.NoError(t, err)
-		file := render.AdvancedConfig(c, c.Nodes[0])
+		file := render.AdvancedConfig(c, c.Nodes[0], topology.SelfTest{})
 		term, _, _ := strings.Cut(file[strings.LastIndex(file, "{runtime_parameters,"):], "\n")
 		return strings.TrimSuffix(term, ",")
 	}

@@ -155,7 +155,7 @@ func renderFiles(t *rapid.T, c *topology.Cluster) map[string]string {
 	for _, n := range c.Nodes {
 		files["rabbitmq.conf"] = render.RabbitMQConf(c, n)
 		files["rabbitmq.conf-"+n.Name] = render.RabbitMQConf(c, n)
-		files["advanced.config-"+n.Name] = render.AdvancedConfig(c, n)
+		files["advanced.config-"+n.Name] = render.AdvancedConfig(c, n, topology.SelfTest{})
 	}
 	return files
 }

@@ -126,6 +126,19 @@ func checkSeries(c checker, series string) {
 	}
 }
 
+func checkFeatures(c checker, features []topology.Feature) {
+	var known []string
+	for _, feature := range topology.OptionalFeatures() {
+		known = append(known, string(feature))
+	}
+	for _, feature := range features {
+		if name := string(feature); !slices.Contains(known, name) {
+			c.add("names the unknown feature "+quoted(name),
+				"use a name from the refusal of `warren preview`"+suggest.DidYouMean(name, known))
+		}
+	}
+}
+
 func checkPluginFiles(c checker, files []string) {
 	for _, file := range files {
 		if topology.PluginName(file) == "" {

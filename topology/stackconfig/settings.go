@@ -37,6 +37,9 @@ func settings(c *topology.Config) []section {
 			"[Additional files](#your-own-files) for the nodes, as a map from the path in the container to the "+
 				"content.",
 			checkFiles),
+		define("acceptLostFeatures", &c.AcceptLostFeatures, nil,
+			"The features without which the stack may run if they fail [the self-test](images.md#the-self-test).",
+			checkFeatures),
 		define("protect", &c.Protect, new(true),
 			"Whether the stack is [protected](#protection) against accidental destruction and fault injection."),
 	}}, {"ports", []setting{

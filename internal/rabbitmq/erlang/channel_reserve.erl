@@ -69,6 +69,7 @@ self_test(_) ->
     ok = rabbit_registry:register(channel_interceptor, atom_to_binary(?MODULE), ?MODULE),
     {{'channel.open', _}, none} = open_channel(),
     persistent_term:put(?MODULE, -1),
+    ok = application:unset_env(rabbit, channel_max_per_node),
     refused = try open_channel() catch exit:{amqp_error, not_allowed, _, _} -> refused end,
     ok = rabbit_core_metrics:channel_closed(self()),
     ok = rabbit_registry:unregister(channel_interceptor, atom_to_binary(?MODULE)).

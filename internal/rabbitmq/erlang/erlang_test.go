@@ -1,8 +1,10 @@
 package erlang
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -66,14 +68,46 @@ func TestCommentsDoNotChangeTheVersionOfAModule(t *testing.T) {
 	assert.NotEqual(t, plain.checksum(), module{source: "a() -> no.\n"}.checksum())
 }
 
-func TestAModuleThatFailsTurnsOffItsFeatures(t *testing.T) {
-	// The fake node reports that the module warren_transfer failed its test, with the reason "why". Moving
-	// messages and backups both depend on that module.
-	node := fakeEvaluator(`{"result": {"otp": 27, "failures": {"warren_transfer": "why"}}}`)
-	result, err := SelfTest(t.Context(), node, topology.NewestSeries)
+// fakeNodes returns a NewNode whose nodes test the requested modules as warren_self_test.erl does. outcome
+// receives a module and the modules that have been tested before it on the same node.
+func fakeNodes(t *testing.T, outcome func(module string, earlier []string) string) NewNode {
+	return func(ctx context.Context, test func(context.Context, Evaluator) error) error {
+		return test(ctx, func(ctx context.Context, script string) (string, error) {
+			encoded := strings.Split(script, `"`)[1]
+			var request struct{ Calls []struct{ Argument []string } }
+			decoder := json.NewDecoder(base64.NewDecoder(base64.StdEncoding, strings.NewReader(encoded)))
+			require.NoError(t, decoder.Decode(&request))
+			var verdicts []verdict
+			names := request.Calls[0].Argument
+			for i, name := range names {
+				v := verdict{Outcome: outcome(name, names[:i]), Reason: "why"}
+				verdicts = append(verdicts, v)
+				if v.Outcome == "failed" || v.Outcome == "timeout" {
+					break
+				}
+			}
+			answer, err := json.Marshal(map[string]any{"result": map[string]any{"verdicts": verdicts}})
+			require.NoError(t, err)
+			return fakeEvaluator(string(answer))(ctx, script)
+		})
+	}
+}
+
+func TestAModuleThatFailsOnlyTurnsOffItsOwnFeatures(t *testing.T) {
+	outcomes := map[string]string{"warren_transfer": "failed", "node_repair": "unusable", "temp_queues": "timeout"}
+	result, err := SelfTest(t.Context(), fakeNodes(t, func(module string, earlier []string) string {
+		if module == "letter_tracker" && len(earlier) > 0 {
+			return "failed" // Another test has left something behind.
+		}
+		return cmp.Or(outcomes[module], "passed")
+	}), topology.NewestSeries)
 	require.NoError(t, err)
+	// Moving messages and backups both depend on warren_transfer.
 	assert.Equal(t, []topology.FeatureFailure{
-		{Feature: topology.FeatureMessages, Reason: "why"}, {Feature: topology.FeatureBackup, Reason: "why"},
+		{Feature: topology.FeatureMessages, Reason: "why"},
+		{Feature: topology.FeatureBackup, Reason: "why"},
+		{Feature: topology.FeatureRepairs, Reason: "why"},
+		{Feature: topology.FeatureTempQueues, Reason: "why", RanOutOfTime: true},
 	}, result.Failures)
 }
 
@@ -92,7 +126,7 @@ func TestEveryModuleThatCallsRabbitMQHasASelfTest(t *testing.T) {
 		if name == "loader" || name == "warren_self_test" || !internalCall.Match(source) {
 			continue // Every self-test exercises loader and warren_self_test.
 		}
-		isTested := slices.ContainsFunc(testedModules(), func(m testedModule) bool { return m.name == name })
+		isTested := slices.ContainsFunc(allModules(), func(m module) bool { return m.name == name })
 		assert.True(t, isTested, name)
 	}
 }

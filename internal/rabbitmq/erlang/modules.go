@@ -56,8 +56,6 @@ var (
 	reserveSource string
 	//go:embed burst_guard.erl
 	burstGuardSource string
-	//go:embed transit_guard.erl
-	transitGuardSource string
 	//go:embed consume_guard.erl
 	consumeGuardSource string
 	//go:embed default_limit.erl
@@ -68,6 +66,10 @@ var (
 	tempQueuesSource string
 	//go:embed warren_process.erl
 	processSource string
+	//go:embed warren_record.erl
+	recordSource string
+	//go:embed warren_parameter.erl
+	parameterSource string
 	//go:embed warren_budget.erl
 	budgetSource string
 )
@@ -81,6 +83,12 @@ func processModule() module { return module{"warren_process", processSource} }
 // redirectModule returns the module that redirects calls of RabbitMQ's modules.
 func redirectModule() module { return module{"warren_redirect", redirectSource} }
 
+// recordModule returns the module that accesses the fields of RabbitMQ's private records.
+func recordModule() module { return module{"warren_record", recordSource} }
+
+// parameterModule returns the module that stores Warren's records in global parameters.
+func parameterModule() module { return module{"warren_parameter", parameterSource} }
+
 // Node returns a call of a function in warren_node.erl, which observes and changes nodes and replicas.
 func Node(function string, argument any) Call {
 	return Call{module: module{"warren_node", nodeSource}, function: function, argument: argument}
@@ -90,7 +98,7 @@ func Node(function string, argument any) Call {
 func Loss(function string, argument any) Call {
 	return Call{
 		module: module{"warren_loss", lossSource}, function: function, argument: argument,
-		dependencies: []module{persistModule()},
+		dependencies: []module{persistModule(), recordModule()},
 	}
 }
 
@@ -101,16 +109,24 @@ func persistModule() module { return module{"warren_persist", persistSource} }
 func Repair(function string, argument any) Call {
 	return Call{
 		module: module{topology.ModuleNodeRepair, repairSource}, function: function, argument: argument,
-		dependencies: []module{
-			{topology.ModuleNodePulse, pulseSource}, {topology.ModuleReplicaGuard, guardSource},
-			{"warren_node", nodeSource},
-		},
+		dependencies: repairDependencies(),
+	}
+}
+
+// repairDependencies returns the modules whose functions node_repair.erl calls, even if they are not started.
+func repairDependencies() []module {
+	return []module{
+		{topology.ModuleNodePulse, pulseSource}, {topology.ModuleReplicaGuard, guardSource},
+		{"warren_node", nodeSource}, parameterModule(),
 	}
 }
 
 // Transfer returns a call of a function in warren_transfer.erl, which moves messages.
 func Transfer(function string, argument any) Call {
-	return Call{module: module{"warren_transfer", transferSource}, function: function, argument: argument}
+	return Call{
+		module: module{"warren_transfer", transferSource}, function: function, argument: argument,
+		dependencies: []module{parameterModule()},
+	}
 }
 
 // Replicas returns a call of a function in warren_replicas.erl, which does the parts of a backup and a
@@ -118,7 +134,7 @@ func Transfer(function string, argument any) Call {
 func Replicas(function string, argument any) Call {
 	return Call{
 		module: module{"warren_replicas", replicasSource}, function: function, argument: argument,
-		dependencies: []module{Loss("", nil).module},
+		dependencies: []module{Loss("", nil).module, parameterModule()},
 	}
 }
 
@@ -174,7 +190,6 @@ func residentModules() map[string]module {
 		topology.ModuleQuickShutdown:  {topology.ModuleQuickShutdown, shutdownSource},
 		topology.ModuleChannelReserve: {topology.ModuleChannelReserve, reserveSource},
 		topology.ModuleBurstGuard:     {topology.ModuleBurstGuard, burstGuardSource},
-		topology.ModuleTransitGuard:   {topology.ModuleTransitGuard, transitGuardSource},
 		topology.ModuleConsumeGuard:   {topology.ModuleConsumeGuard, consumeGuardSource},
 		topology.ModuleDefaultLimit:   {topology.ModuleDefaultLimit, defaultLimitSource},
 		topology.ModuleLetterTracker:  {topology.ModuleLetterTracker, letterTrackerSource},
@@ -203,9 +218,12 @@ func ModulesScripts(modulesJSON string) (NodeScripts, error) {
 		if !known {
 			return NodeScripts{}, fmt.Errorf("cannot start the unknown Erlang module %q", name)
 		}
+		dependencies := []module{processModule(), redirectModule(), recordModule()}
+		if name == topology.ModuleNodeRepair {
+			dependencies = append(dependencies, repairDependencies()...)
+		}
 		calls = append(calls, Call{
-			module: m, function: "start", argument: arguments[name],
-			dependencies: []module{processModule(), redirectModule()},
+			module: m, function: "start", argument: arguments[name], dependencies: dependencies,
 		})
 	}
 	startup, err := script(scriptOptions{when: atStartup, cache: topology.ModuleCachePath}, calls...)

@@ -164,8 +164,14 @@ is_running(Server) -> is_pid(whereis(Server)) andalso not is_recovering(Server).
 
 %% Ra never gives up on a replica that takes several seconds to reach a corrupted entry of its log. A recovering
 %% replica is therefore reported with its process. The agent ignores it unless the process keeps changing.
-is_recovering(Server) ->
-    lists:any(fun(Row) -> lists:member(element(2, Row), [init, recover]) end, ets:lookup(ra_state, Server)).
+is_recovering(Server) -> lists:any(fun({State, _}) -> lists:member(State, [init, recover]) end, raft_state(Server)).
+
+%% raft_state returns a list with the state and the membership of a local replica, unless Ra does not know it. Before
+%% RabbitMQ 3.13, all members are voters.
+-spec raft_state(atom()) -> [{atom(), atom()}].
+raft_state(Server) ->
+    lists:map(fun({_, State}) -> {State, voter}; ({_, State, Membership}) -> {State, Membership} end,
+              ets:lookup(ra_state, Server)).
 
 stopped_queue_replica(Queue, Server) ->
     {resource, VHost, queue, Name} = amqqueue:get_name(Queue),
@@ -393,15 +399,13 @@ voters(Servers) ->
     [{Node, States} || {Node, {ok, States}} <- lists:zip(Nodes, Answers)].
 
 %% local_voters maps those of the given replicas that are working voters on this node to their Raft state.
-%% Before RabbitMQ 3.13, all members are voters, and a row has no third element.
 local_voters(Servers) ->
     maps:from_list([
         {Server, State}
      || Server <- Servers,
         is_pid(whereis(Server)),
-        [_, State | Membership] <- [tuple_to_list(Row) || Row <- ets:lookup(ra_state, Server)],
-        State =:= leader orelse State =:= follower,
-        Membership =:= [] orelse Membership =:= [voter]
+        {State, voter} <- raft_state(Server),
+        State =:= leader orelse State =:= follower
     ]).
 
 %% rebuild observes the replica again, because a deployment may have repaired or removed it in the meantime.
@@ -437,22 +441,12 @@ replace_replica([VHost, Name] = Key, Queue) ->
 
 %% The unfinished rebuilds are a part of the cluster's record of lost replicas (see lost.go), so a deployment
 %% finishes them too. Each is a list of a virtual host and a queue name.
-unfinished_rebuilds() ->
-    case rabbit_runtime_parameters:value_global(record_name()) of
-        not_found -> [];
-        Keys -> Keys
-    end.
+unfinished_rebuilds() -> warren_parameter:read(record_name(), []).
 
-record_unfinished_rebuilds([]) ->
-    _ = rabbit_runtime_parameters:clear_global(record_name(), <<"warren">>), % There may be no record.
-    ok;
-record_unfinished_rebuilds(Keys) ->
-    ok = rabbit_runtime_parameters:set_global(record_name(), Keys, <<"warren">>),
-    %% RabbitMQ ignores a failure of the metadata store.
-    Keys = unfinished_rebuilds(),
-    ok.
+record_unfinished_rebuilds([]) -> warren_parameter:delete(record_name());
+record_unfinished_rebuilds(Keys) -> warren_parameter:write(record_name(), Keys).
 
-record_name() -> list_to_atom("warren_lost_replicas.agent." ++ atom_to_list(node())).
+record_name() -> <<"warren_lost_replicas.agent.", (atom_to_binary(node()))/binary>>.
 
 %%% Diagnosing
 

@@ -19,7 +19,7 @@
 
 %% The module does not run before RabbitMQ 4.0, and only deletes queues since 4.2.
 -series_specific([rabbit_khepri, rabbit_binding, {rabbit_db_queue, delete_if, 3}, {rabbit_db_queue, update, 2},
-                  {rabbit_amqqueue, internal_delete, 3}]).
+                  {rabbit_amqqueue, internal_delete, 3}, rabbit_deprecated_features]).
 
 %% The time from a node's loss or return until the first sweep, in milliseconds. It lets a connection between nodes be
 %% replaced without harm. The pauses then double up to the second value, because another node's deletion can be late.
@@ -29,9 +29,6 @@
 -define(TIMEOUT, 1000).
 %% The number of concurrent deletions. Raft writes them to disk together.
 -define(AT_ONCE, 32).
-%% The positions of the queue's record and of its storage module in the state of its process.
--define(RECORD, 2).
--define(BACKING_QUEUE, 5).
 -define(USER, <<?MODULE_STRING>>).
 
 %% The argument says whether to delete the queues of a lost node.
@@ -202,9 +199,9 @@ children(Supervisor) ->
 %% A process also has no record while its queue is being declared. It only gets its storage module afterwards.
 -spec end_if_orphan(pid()) -> term().
 end_if_orphan(Pid) ->
-    try gen_server2:with_state(Pid, fun(State) -> {element(?RECORD, State), element(?BACKING_QUEUE, State)} end) of
-        {_, undefined} -> false;
-        {Queue, _} -> is_temporary(Queue) andalso not is_recorded(Queue) andalso end_orphan(Queue)
+    try warren_record:read_queue(Pid, [q, backing_queue]) of
+        [_, undefined] -> false;
+        [Queue, _] -> is_temporary(Queue) andalso not is_recorded(Queue) andalso end_orphan(Queue)
     catch
         exit:_ -> false
     end.
@@ -273,9 +270,15 @@ test_stop() ->
     exit(amqqueue:get_pid(Queue), shutdown),
     warren_self_test:await(fun() -> rabbit_amqqueue:lookup(amqqueue:get_name(Queue)) =:= {error, not_found} end).
 
+%% A stack can deny queues that are neither durable nor exclusive.
 -spec declare() -> amqqueue:amqqueue().
 declare() ->
-    {new, Queue} = rabbit_amqqueue:declare(rabbit_misc:r(<<"/">>, queue, <<"temporary">>), false, true, [], none, ?USER),
+    Name = rabbit_misc:r(<<"/">>, queue, <<"temporary">>),
+    Owner = case rabbit_deprecated_features:is_permitted(transient_nonexcl_queues) of
+        true -> none;
+        false -> self()
+    end,
+    {new, Queue} = rabbit_amqqueue:declare(Name, false, true, [{<<"x-queue-type">>, longstr, <<"classic">>}], Owner, ?USER),
     Queue.
 
 -spec delete(amqqueue:amqqueue()) -> {ok, non_neg_integer()}.

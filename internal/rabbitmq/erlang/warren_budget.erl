@@ -5,7 +5,7 @@
 %% module lists it in the attribute actions. An action changes the node, so it must not be ended halfway.
 -module(warren_budget).
 
--export([call/3, run/1, memory_budget/0, heap_limit/0, queues/0, local_quorum_queues/0, self_test/1]).
+-export([call/3, is_disabled/1, run/1, memory_budget/0, heap_limit/0, queues/0, local_quorum_queues/0, self_test/1]).
 
 %% An inspection may use a twentieth of the node's memory, and two inspections may run at once.
 -define(MEMORY_SHARE, 20).
@@ -21,12 +21,20 @@
 
 %% call returns {ok, JSON} with the function's result, or {error, Text}.
 call(Module, Function, Argument) ->
-    Apply = fun() -> iolist_to_binary(rabbit_json:encode(Module:Function(Argument))) end,
+    Apply = fun() ->
+        is_disabled(Module) andalso error(failed_the_self_test_with_this_image),
+        iolist_to_binary(rabbit_json:encode(Module:Function(Argument)))
+    end,
     Actions = proplists:get_value(actions, Module:module_info(attributes), []),
     case lists:member(all, Actions) orelse lists:member({Function, 1}, Actions) of
         true -> attempt(Apply);
         false -> in_own_process(fun() -> in_slot(Apply, ?SLOTS, now_in_ms() + ?TIME) end)
     end.
+
+%% is_disabled returns true if a module has failed the self-test, so that its answers cannot be trusted. The variable
+%% is DisabledModulesVariable in package topology.
+-spec is_disabled(module()) -> boolean().
+is_disabled(Module) -> lists:member(atom_to_list(Module), string:lexemes(os:getenv("WARREN_DISABLED_MODULES", ""), ",")).
 
 %% A process holds a slot by having its name, so the slot becomes free however the process ends.
 in_slot(Fun, [Slot | Others], Deadline) ->

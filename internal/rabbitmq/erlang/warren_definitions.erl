@@ -41,7 +41,7 @@ check(<<"binding">>, #{<<"type">> := Type, <<"routing_key">> := Key} = Binding)
     true = lists:member(Type, ?EXCHANGE_TYPES),
     {ok, Module} = rabbit_registry:lookup_module(exchange, binary_to_existing_atom(Type)),
     %% RabbitMQ's own exchange types only look at the key and the arguments.
-    Module:validate_binding(undefined, {binding, undefined, Key, undefined, arguments(Binding)});
+    Module:validate_binding(undefined, rabbit_binding:new(undefined, Key, undefined, arguments(Binding)));
 check(<<"queue">>, #{<<"durable">> := true, <<"auto_delete">> := false} = Queue) ->
     Arguments = arguments(Queue),
     Type = rabbit_amqqueue:get_queue_type(Arguments),

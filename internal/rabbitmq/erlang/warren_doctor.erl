@@ -365,11 +365,10 @@ broken_links(_) ->
     lasting(fun(Link) -> lists:member(Link, stopped_links()) end, lists:sublist(stopped_links(), 20), ?RESTART_TIME).
 
 stopped_links() ->
-    IsRunning = fun(State) -> is_tuple(State) andalso element(1, State) =:= running end,
     Shovels = [
-        text("shovel ~ts", [case element(1, Shovel) of {_VHost, Name} -> Name; Name -> Name end])
+        text("shovel ~ts", [case Name of {_VHost, Dynamic} -> Dynamic; Static -> Static end])
      || whereis(rabbit_shovel_status) =/= undefined,
-        Shovel <- rabbit_shovel_status:status(), not IsRunning(element(3, Shovel))
+        Shovel <- rabbit_shovel_status:status(), {Name, false} <- [shovel_status(tuple_to_list(Shovel))]
     ],
     Links = [
         text("federation upstream ~ts", [proplists:get_value(upstream, Link)])
@@ -377,6 +376,11 @@ stopped_links() ->
         Link <- rabbit_federation_status:status(), proplists:get_value(status, Link) =/= running
     ],
     lists:usort(Shovels ++ Links).
+
+%% shovel_status returns a shovel's name, and whether it runs. What follows its state depends on the release.
+-spec shovel_status(list()) -> {term(), boolean()}.
+shovel_status([Name, Type, State | _]) when Type =:= static; Type =:= dynamic ->
+    {Name, is_tuple(State) andalso element(1, State) =:= running}.
 
 %%% Helpers
 

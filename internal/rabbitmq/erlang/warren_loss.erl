@@ -1,13 +1,15 @@
 %% warren_loss answers the question which messages an action would discard. Each answer is a list of losses, as the
 %% type Loss in package plan describes them. It works in RabbitMQ 3.10 and later.
+%%
+%% A question that fails is never taken to mean that nothing is lost. The queue then counts as silent.
 -module(warren_loss).
 
 -export([restart/1, stopped/1, deletion/1, self_test/1]).
 %% This function is exported for warren_replicas.
 -export([dead_letter_targets/1]).
 
-%% Only the series before 4.0 have mirrored queues, and only those since 3.13 have mc.
--series_specific([{amqqueue, get_sync_slave_pids, 1}, mc]).
+%% Only the series before 4.0 have mirrored queues, and only those since 3.13 have mc and the overview of a member.
+-series_specific([{amqqueue, get_sync_slave_pids, 1}, mc, {ra, member_overview, 2}]).
 
 %% The time that a queue gets to answer, in milliseconds.
 -define(CALL_TIMEOUT, 10000).
@@ -15,9 +17,6 @@
 -define(TURNOVER, 2000).
 %% The number of messages of a queue that does not answer.
 -define(UNCOUNTED, -1).
-%% The position of ttl_timer_ref in the state of a classic queue's process. The timer runs while the queue's first
-%% message is going to expire.
--define(TTL_TIMER, 15).
 
 -type queue() :: amqqueue:amqqueue().
 -type name() :: rabbit_amqqueue:name().
@@ -37,7 +36,7 @@ restart(#{<<"imminent">> := IsImminent, <<"allNodes">> := AllNodes, <<"drains">>
     All = warren_budget:queues(),
     Local = [Queue || Queue <- shared_classic_queues(All, node()), AllNodes orelse not has_mirror(Queue)],
     _ = [warren_persist:start(amqqueue:get_pid(Queue), node())
-         || IsImminent, Queue <- Local, amqqueue:is_durable(Queue)],
+         || IsImminent, can_persist(), Queue <- Local, amqqueue:is_durable(Queue)],
     Stored = lists:append([discarded(Queue, Counts) || {Queue, Counts} <- count_waiting(Local)]),
     Postpones = fun(Source) -> can_postpone(Source, Drains) andalso (not IsImminent orelse prepare(Source)) end,
     {Targets, Delayed} = dead_letters(All, Local, Postpones),
@@ -47,8 +46,11 @@ restart(#{<<"imminent">> := IsImminent, <<"allNodes">> := AllNodes, <<"drains">>
 %% learns of the restart from a drain.
 -spec can_postpone(queue(), boolean()) -> boolean().
 can_postpone(Source, Drains) ->
-    amqqueue:get_type(Source) =:= rabbit_classic_queue andalso amqqueue:is_durable(Source) andalso
+    can_persist() andalso amqqueue:get_type(Source) =:= rabbit_classic_queue andalso amqqueue:is_durable(Source) andalso
         not has_mirror(Source) andalso (Drains orelse amqqueue:qnode(Source) =:= node()).
+
+-spec can_persist() -> boolean().
+can_persist() -> not warren_budget:is_disabled(warren_persist).
 
 %% This fails if the queue's node is down, or cannot load the module.
 -spec prepare(queue()) -> boolean().
@@ -111,7 +113,7 @@ discarded(Queue, #{messages := Messages, persistent := Persistent} = Counts) ->
         true -> [{transient, Messages - Persistent}, {over_limit, over_limit(Queue, Counts)}];
         false -> [{not_durable, Messages}]
     end,
-    [loss(Queue, Cause, Counts#{messages := Count, expiring => has_expiring_head(Queue)})
+    [loss(Queue, Cause, Counts#{messages := Count, expiring => has_expiring_head(Queue) =:= true})
      || {Cause, Count} <- ByCause, Count > 0].
 
 %% When a classic queue starts, it applies its length limit before its overflow mode
@@ -178,17 +180,29 @@ classic_counts(Queue) ->
         exit:_ -> stopped
     end.
 
--spec quorum_counts(queue()) -> counts().
+%% A queue without a leader has stopped.
+-spec quorum_counts(queue()) -> counts() | stopped.
 quorum_counts(Queue) ->
-    {ok, {_, Overview}, _} = ra:local_query(leader(Queue), fun rabbit_fifo:overview/1, ?CALL_TIMEOUT),
-    #{num_messages := Messages, num_consumers := Consumers, enqueue_message_bytes := Ready,
-      checkout_message_bytes := Delivered} = Overview,
-    #{messages => Messages, bytes => Ready + Delivered, consumers => Consumers}.
+    case ra:members(amqqueue:get_pid(Queue), ?CALL_TIMEOUT) of
+        {ok, _, Leader} ->
+            #{num_messages := Messages, num_consumers := Consumers, enqueue_message_bytes := Ready,
+              checkout_message_bytes := Delivered} = quorum_overview(Leader),
+            #{messages => Messages, bytes => Ready + Delivered, consumers => Consumers};
+        {Failure, _} when Failure =:= error; Failure =:= timeout ->
+            stopped
+    end.
 
--spec leader(queue()) -> {atom(), node()}.
-leader(Queue) ->
-    {ok, _, Leader} = ra:members(amqqueue:get_pid(Queue), ?CALL_TIMEOUT),
-    Leader.
+%% During an upgrade, a queue's state has the format of an older version of rabbit_fifo. Only Ra knows which.
+-spec quorum_overview(ra:server_id()) -> map().
+quorum_overview(Leader) ->
+    case erlang:function_exported(ra, member_overview, 2) of
+        true ->
+            {ok, #{machine := Overview}, _} = ra:member_overview(Leader, ?CALL_TIMEOUT),
+            Overview;
+        false ->
+            {ok, {_, Overview}, _} = ra:local_query(Leader, fun rabbit_fifo:overview/1, ?CALL_TIMEOUT),
+            Overview
+    end.
 
 -spec stream_counts(queue()) -> counts().
 stream_counts(Queue) ->
@@ -199,7 +213,7 @@ stream_counts(Queue) ->
     Directory = Call(osiris_log, directory, maps:get(name, amqqueue:get_type_state(Queue))),
     Messages = case Call(osiris_log, overview, Directory) of
         {{First, Last}, _} -> Last - First + 1;
-        _ -> 0
+        {empty, _} -> 0
     end,
     Consumers = lists:sum([Count || {consumers, Count} <- rabbit_amqqueue:info(Queue, [consumers]), is_integer(Count)]),
     #{messages => Messages, consumers => Consumers}.
@@ -240,29 +254,43 @@ dead_letters_at_most_once(Queue) ->
 %% nothing.
 -spec delayed(queue(), counts() | stopped | silent) -> [loss()].
 delayed(Queue, #{messages := Messages, consumers := 0} = Counts) when Messages > 0 ->
-    [loss(Queue, delayed, Counts#{expiring => true}) || has_expiring_head(Queue)];
+    case has_expiring_head(Queue) of
+        true -> [loss(Queue, delayed, Counts#{expiring => true})];
+        false -> [];
+        unknown -> delayed(Queue, silent)
+    end;
+delayed(Queue, silent) ->
+    [loss(Queue, silent, #{messages => ?UNCOUNTED})];
 delayed(_, _) ->
     [].
 
 %% has_expiring_head returns true if the first message of a queue has a TTL, from the queue or of its own.
--spec has_expiring_head(queue()) -> boolean().
+-spec has_expiring_head(queue()) -> boolean() | unknown.
 has_expiring_head(Queue) ->
     try
         is_integer(limit(<<"message-ttl">>, Queue)) orelse head_has_ttl(amqqueue:get_type(Queue), Queue)
     catch
-        _:_ -> false
+        _:_ -> unknown
     end.
 
-%% The function runs in the queue's process, so that the queue's state is not copied. The node of a remote queue may
-%% not have this module, but it can evaluate the function.
+%% A classic queue has a timer while its first message is going to expire.
 -spec head_has_ttl(module(), queue()) -> boolean().
 head_has_ttl(rabbit_classic_queue, Queue) ->
-    {ok, Tokens, _} = erl_scan:string(lists:concat(["fun(Q) -> element(", ?TTL_TIMER, ", Q) =/= undefined end."])),
-    {ok, [Expression]} = erl_parse:parse_exprs(Tokens),
-    {value, HasTimer, _} = erl_eval:expr(Expression, []),
-    gen:call(amqqueue:get_pid(Queue), '$with_state', HasTimer, ?CALL_TIMEOUT) =:= {ok, true};
+    Pid = amqqueue:get_pid(Queue),
+    warren_persist:call(node(Pid), warren_record, read_queue, [Pid, [ttl_timer_ref]]) =/= [undefined];
 head_has_ttl(rabbit_quorum_queue, Queue) ->
-    {ok, {_, Message}} = ra:aux_command(leader(Queue), {peek, 1}),
+    {ok, _, Leader} = ra:members(amqqueue:get_pid(Queue), ?CALL_TIMEOUT),
+    case ra:aux_command(Leader, {peek, 1}) of
+        {ok, {_, Message}} -> has_ttl(Message);
+        {error, no_message_at_pos} -> false
+    end.
+
+%% Before RabbitMQ 3.13, a message is a basic_message.
+-spec has_ttl(tuple()) -> boolean().
+has_ttl(Message) when element(1, Message) =:= basic_message ->
+    {Properties, _} = rabbit_basic:from_content(warren_record:get(content, Message)),
+    rabbit_basic:parse_expiration(Properties) =/= {ok, undefined};
+has_ttl(Message) ->
     is_integer(mc:ttl(Message)).
 
 %% dead_letter_targets returns the sorted names of the existing queues that the dead-lettered messages of the given
@@ -316,13 +344,20 @@ destinations({resource, VHost, _, _} = Name, Exchange, Key) ->
         _ -> Bound
     end.
 
-%% These functions access the fields of records by position, because not every image includes RabbitMQ's header files.
 -spec type(rabbit_types:exchange()) -> atom().
-type(Exchange) -> element(3, Exchange).
+type(Exchange) ->
+    [{type, Type}] = rabbit_exchange:info(Exchange, [type]),
+    Type.
+
 -spec key(rabbit_types:binding()) -> binary().
-key(Binding) -> element(3, Binding).
+key(Binding) ->
+    [{routing_key, Key}] = rabbit_binding:info(Binding, [routing_key]),
+    Key.
+
 -spec destination(rabbit_types:binding()) -> rabbit_types:r(atom()).
-destination(Binding) -> element(4, Binding).
+destination(Binding) ->
+    [{_, VHost}, {_, Kind}, {_, Name}] = rabbit_binding:info(Binding, [vhost, destination_kind, destination_name]),
+    rabbit_misc:r(VHost, Kind, Name).
 
 %%% Settings and results
 
@@ -344,31 +379,30 @@ id({resource, VHost, queue, Name}) -> #{vhost => VHost, name => Name}.
 
 -spec self_test(map()) -> term().
 self_test(#{quorum := Quorum, stream := Stream}) ->
-    Restart = fun(IsImminent) ->
-        restart(#{<<"imminent">> => IsImminent, <<"allNodes">> => false, <<"drains">> => true})
-    end,
+    Restart = fun() -> restart(#{<<"imminent">> => false, <<"allNodes">> => false, <<"drains">> => true}) end,
     Work = warren_self_test:declare(<<"work">>, classic, [
         {<<"x-max-length">>, long, 5}, {<<"x-overflow">>, longstr, <<"reject-publish">>}
     ]),
     Route = [{<<"x-dead-letter-exchange">>, longstr, <<"amq.fanout">>}],
     Delay = warren_self_test:declare(<<"delay">>, classic, Route),
     Replicated = warren_self_test:declare(<<"replicated">>, quorum, Route),
-    Exchange = rabbit_misc:r(<<"/">>, exchange, <<"amq.fanout">>),
-    ok = rabbit_binding:add({binding, Exchange, <<"key">>, rabbit_misc:r(<<"/">>, queue, <<"work">>), []}, <<"warren">>),
-    #{losses := [], deadLetterTargets := [#{name := <<"work">>}]} = Restart(false),
+    ok = warren_self_test:bind(<<"amq.fanout">>, <<"key">>, Work),
+    #{losses := [], deadLetterTargets := [#{name := <<"work">>}]} = Restart(),
     #{losses := []} = stopped(atom_to_binary(node())),
     #{losses := []} = deletion([Work, Replicated, Quorum, Stream]),
 
     ok = warren_self_test:publish(Work, []),
     ok = warren_self_test:publish(Delay, [{expiration, <<"600000">>}]),
-    Waiting = fun(#{losses := Losses}) ->
-        lists:sort([{Name, Count, Expiring}
-                    || #{name := Name, cause := transient, messages := Count, expiring := Expiring} <- Losses])
-    end,
-    [{<<"delay">>, 1, true}, {<<"work">>, 1, false}] = Waiting(Restart(true)),
-    ok = warren_self_test:publish(Work, []),
-    [{<<"delay">>, 1, true}, {<<"work">>, 1, false}] = Waiting(Restart(false)),
-    #{losses := [#{cause := deleted, messages := 2, consumers := 0}]} = deletion([Work]),
+    #{losses := Waiting} = Restart(),
+    [{<<"delay">>, 1, true}, {<<"work">>, 1, false}] = lists:sort([
+        {Name, Count, Expiring} || #{name := Name, cause := transient, messages := Count, expiring := Expiring} <- Waiting
+    ]),
+    #{losses := [#{cause := deleted, messages := 1, consumers := 0}]} = deletion([Work]),
+
+    ok = warren_self_test:send(Replicated, [{expiration, <<"600000">>}]),
+    warren_self_test:await(fun() -> deletion([Replicated]) =/= #{losses => []} end),
+    #{losses := Losses} = Restart(),
+    [#{name := <<"replicated">>, cause := delayed, messages := 1}] = [Loss || #{target := _} = Loss <- Losses],
     [{ok, _} = rabbit_amqqueue:delete(Queue, false, false, <<"warren">>)
      || #{<<"name">> := Name} <- [Work, Delay, Replicated],
         {ok, Queue} <- [rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, Name))]].

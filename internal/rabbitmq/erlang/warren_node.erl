@@ -386,7 +386,8 @@ self_test(#{quorum := #{<<"name">> := QuorumName} = Quorum, stream := #{<<"name"
     {ok, {192, 0, 2, 1}} = inet:getaddr("peer", inet),
     ok = connect(#{<<"peers">> => [atom_to_binary(Self)]}),
     ok = forget_certificates(null),
-    [] = missing_plugins(),
+    ok = application:set_env(rabbit, auth_mechanisms, ['PLAIN', absent]),
+    [absent] = [Name || Name <- missing_plugins(), lists:member(Name, ['PLAIN', absent, rabbit_auth_backend_internal])],
     [] = crashed_queues(null),
     true = is_map(khepri(null)) =:= is_pid(whereis(?KHEPRI)),
     #{queues := [#{name := QuorumName}], first := [#{commit_index := [First]}], second := [Second]} =

@@ -4,11 +4,13 @@
 %% For a while, the queue stores new messages as persistent. It also postpones dead-lettering while the restarting node
 %% is out of service, because RabbitMQ drops what is dead-lettered to a classic queue on that node.
 %%
+%% Finally, the time for which the node is stopped does not count towards the expiry of a queue that was in use.
+%%
 %% A classic queue calls its storage through a module whose name is in its state. This module takes that place, and
 %% passes every call on. It works in RabbitMQ 3.10 and later.
 -module(warren_persist).
 
--export([start/1, start/2, self_test/1]).
+-export([start/1, start/2, call/4, self_test/1]).
 %% These functions run in the process of a queue.
 -export([remove/1, release/1, '$handle_undefined_function'/2]).
 
@@ -20,22 +22,21 @@
 %% How often a queue checks whether it can dead-letter again, and how long another node may take to answer.
 -define(RETRY_INTERVAL, 1000).
 -define(CALL_TIMEOUT, 10000).
-%% The position of the queue's state in that of gen_server2, and of the storage module and its state in the former.
--define(QUEUE_STATE, 4).
--define(BACKING_QUEUE, 5).
--define(BACKING_QUEUE_STATE, 6).
-%% The position of the expiry time, in microseconds, in the record message_properties.
--define(EXPIRY, 2).
 
 %%% Entering and leaving a queue
 
 %% start prepares a queue on any node for the restart of this node.
 -spec start(pid()) -> ok.
-start(Queue) ->
-    Call = fun(Module, Function, Arguments) -> erpc:call(node(Queue), Module, Function, Arguments, ?CALL_TIMEOUT) end,
-    {_, Beam} = persistent_term:get({warren, ?MODULE}),
-    _ = Call(erlang, module_loaded, [?MODULE]) orelse Call(code, load_binary, [?MODULE, "", Beam]),
-    Call(?MODULE, start, [Queue, node()]).
+start(Queue) -> call(node(Queue), ?MODULE, start, [Queue, node()]).
+
+%% call calls a function of this module or of warren_record on any node, and loads them there if necessary.
+-spec call(node(), module(), atom(), list()) -> term().
+call(Node, Module, Function, Arguments) ->
+    Call = fun(M, F, A) -> erpc:call(Node, M, F, A, ?CALL_TIMEOUT) end,
+    _ = [{module, Each} = Call(code, load_binary, [Each, "", Beam])
+         || Each <- [warren_record, ?MODULE], not Call(erlang, module_loaded, [Each]),
+            {_, Beam} <- [persistent_term:get({warren, Each})]],
+    Call(Module, Function, Arguments).
 
 %% The queue handles this request before any call that it receives later.
 -spec start(pid(), node()) -> ok.
@@ -50,6 +51,7 @@ change_state(Fun) -> {system, {undefined, make_ref()}, {replace_state, Fun}}.
 -spec insert(node(), tuple()) -> tuple().
 insert(Restarting, Server) ->
     put({?MODULE, nodes}, lists:usort([Restarting | recall(nodes)])),
+    _ = rabbit_queue_consumers:count() > 0 andalso put({?MODULE, was_in_use}, true),
     schedule_removal(),
     replace(?STORAGE, ?MODULE, Server).
 
@@ -67,18 +69,19 @@ remove(Server) ->
             Server;
         false ->
             erase({?MODULE, nodes}),
+            erase({?MODULE, was_in_use}),
             replace(?MODULE, ?STORAGE, Server)
     end.
 
 %% A queue with another storage module, such as a mirrored queue, is left as it is.
 -spec replace(module(), module(), tuple()) -> tuple().
 replace(Old, New, Server) ->
-    update(?BACKING_QUEUE, fun(Module) when Module =:= Old -> New; (Other) -> Other end, Server).
+    update(backing_queue, fun(Module) when Module =:= Old -> New; (Other) -> Other end, Server).
 
--spec update(pos_integer(), fun((term()) -> term()), tuple()) -> tuple().
-update(Position, Change, Server) ->
-    State = element(?QUEUE_STATE, Server),
-    setelement(?QUEUE_STATE, Server, setelement(Position, State, Change(element(Position, State)))).
+%% update changes a field of the queue's state, which is a part of the state of gen_server2.
+-spec update(atom(), fun((term()) -> term()), tuple()) -> tuple().
+update(Field, Change, Server) ->
+    warren_record:update(state, fun(State) -> warren_record:update(Field, Change, State) end, Server).
 
 -spec recall(nodes | rejections) -> list().
 recall(Key) ->
@@ -105,14 +108,23 @@ recall(Key) ->
         true -> postpone_rejection({DeadLetter, Others}), {Removed, Storage};
         false -> apply(?STORAGE, ackfold, Arguments)
     end;
+'$handle_undefined_function'(terminate, [Reason, Storage]) ->
+    ?STORAGE:terminate(without_idle_time(Reason, get({?MODULE, was_in_use})), Storage);
 '$handle_undefined_function'(Function, Arguments) ->
     apply(?STORAGE, Function, Arguments).
 
-%% Before RabbitMQ 3.13, a message is a record whose last field is is_persistent. Since then, the annotation d means
-%% durable.
+%% Since RabbitMQ 4.3.7, a stopping queue stores since when it has been unused. If that is longer ago than x-expires,
+%% it deletes itself with its messages as soon as it starts, before its consumers can come back.
+-spec without_idle_time(term(), true | undefined) -> term().
+without_idle_time({shutdown, #{idle_since := _} = Details}, true) -> {shutdown, Details#{idle_since := undefined}};
+without_idle_time(Reason, _) -> Reason.
+
+%% Before RabbitMQ 3.13, a message is a basic_message. Since then, the annotation d means durable.
 -spec persistent(tuple()) -> tuple().
-persistent({basic_message, _, _, _, _, _} = Message) -> setelement(6, Message, true);
-persistent(Message) -> mc:set_annotation(d, true, Message).
+persistent(Message) when element(1, Message) =:= basic_message ->
+    warren_record:update(is_persistent, fun(_) -> true end, Message);
+persistent(Message) ->
+    mc:set_annotation(d, true, Message).
 
 %%% Postponing dead-lettering
 
@@ -132,11 +144,12 @@ is_drained(Node) ->
 
 %% The queue sets its timer to the expiry time of its first message.
 -spec postpone_expiry({tuple() | undefined, list(), term()}) -> {tuple() | undefined, list(), term()}.
-postpone_expiry({First, Removed, Storage}) when is_integer(element(?EXPIRY, First)) ->
+postpone_expiry({undefined, _, _} = Empty) ->
+    Empty;
+postpone_expiry({First, Removed, Storage}) ->
     Retry = os:system_time(microsecond) + 1000 * ?RETRY_INTERVAL,
-    {setelement(?EXPIRY, First, max(Retry, element(?EXPIRY, First))), Removed, Storage};
-postpone_expiry(NothingExpires) ->
-    NothingExpires.
+    Postpone = fun(undefined) -> undefined; (Expiry) -> max(Retry, Expiry) end,
+    {warren_record:update(expiry, Postpone, First), Removed, Storage}.
 
 %% Meanwhile, the storage counts the messages as unacknowledged. If the queue restarts, they are delivered again.
 -spec postpone_rejection({function(), list()}) -> term().
@@ -154,13 +167,14 @@ release(Server) ->
             Server;
         false ->
             Rejections = erase({?MODULE, rejections}),
-            update(?BACKING_QUEUE_STATE, fun(Storage) -> lists:foldr(fun reject/2, Storage, Rejections) end, Server)
+            update(backing_queue_state, fun(Storage) -> lists:foldr(fun reject/2, Storage, Rejections) end, Server)
     end.
 
 -spec reject({function(), list()}, term()) -> term().
 reject({DeadLetter, Others}, Storage) ->
     {Removed, Sent} = apply(?STORAGE, ackfold, [DeadLetter, [], Storage | Others]),
-    element(2, ?STORAGE:ack(Removed, Sent)).
+    {_, Acknowledged} = ?STORAGE:ack(Removed, Sent),
+    Acknowledged.
 
 %%% Self-test
 

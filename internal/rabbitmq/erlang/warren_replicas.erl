@@ -110,8 +110,8 @@ log_end(Server) ->
 %% contents counts the messages that survive a restart. For a quorum queue, it also returns the index of the last log
 %% entry that the count includes.
 contents(quorum, Q) ->
-    {ok, {{Index, _}, Messages}, _} =
-        ra:local_query({server(Q), node()}, {rabbit_fifo, query_messages_total, []}, ?CATCH_UP),
+    {ok, #{last_applied := Index, machine := #{num_messages := Messages}}, _} =
+        ra:member_overview({server(Q), node()}, ?CATCH_UP),
     #{messages => Messages, countedAt => Index};
 contents(stream, Q) ->
     case osiris_log:overview(stream_folder(Q)) of
@@ -222,8 +222,9 @@ isolate(#{<<"base">> := Base, <<"homes">> := Listed, <<"horizon">> := Horizon}) 
         end
     end,
     %% The old stream coordinator would wait for members that never come back. It is replaced, and each
-    %% stream is registered with the new one.
-    _ = ra:force_delete_server(coordination, ?COORDINATOR),
+    %% stream is registered with the new one. Any other group beside the metadata store describes connections.
+    _ = [ra:force_delete_server(coordination, {Name, node()})
+         || {Name, _} <- ra_directory:list_registered(coordination), {Name, node()} =/= ?KHEPRI],
     %% The coordinator adds one node per tick, by default every 30 s. Until a node is added, its consumers
     %% cannot use streams.
     ok = application:set_env(rabbit, stream_tick_interval, 3000),
@@ -259,6 +260,7 @@ keep(quorum, Q) ->
     Server = {server(Q), node()},
     shrink(Server),
     record(Q, node()),
+    await_current_version(Server),
     %% The next two calls lift the queue's limits, which warren_sandbox hides. The first returns once the
     %% whole log has been applied.
     command(Q, rabbit_fifo:make_garbage_collection()),
@@ -273,6 +275,15 @@ keep(stream, Q) ->
     true = until(fun() -> attempt(fun() -> stream_counters(Q) end) =/= failed end, in(?RECOVERY));
 keep(classic, _) ->
     ok.
+
+%% The data can be from an older series. A queue converts its state once all its members run the newer one.
+-spec await_current_version(ra:server_id()) -> true.
+await_current_version(Server) ->
+    IsCurrent = fun() ->
+        {ok, #{effective_machine_version := Version}, _} = ra:member_overview(Server, ?RECOVERY),
+        Version =:= rabbit_fifo:version()
+    end,
+    true = until(IsCurrent, in(?RECOVERY)).
 
 command(Q, Command) ->
     {ok, _, _} = ra:process_command({server(Q), node()}, Command, ?RECOVERY),
@@ -388,7 +399,9 @@ seal_queue(stream, Q, _) ->
     _ = osiris_log:evaluate_retention(stream_folder(Q), retention(Q)),
     #{messages := After} = contents(stream, Q),
     #{messages => After, truncated => Before - After};
-seal_queue(classic, Q, _) ->
+seal_queue(classic, Q, Horizon) ->
+    %% Since RabbitMQ 4.3.7, a stopping queue stores the time from which it counts as unused.
+    warren_sandbox:set_clock(amqqueue:get_pid(Q), Horizon),
     contents(classic, Q).
 
 add_holding_queue(Record) ->
@@ -401,7 +414,7 @@ seal_base(#{<<"holdingQueues">> := Holding, <<"remove">> := Remove, <<"others">>
             <<"parameters">> := Parameters}) ->
     lists:foreach(fun add_holding_queue/1, Holding),
     [ok = rabbit_amqqueue:internal_delete(lookup(Name), ?USER) || Name <- Remove],
-    [ok = rabbit_runtime_parameters:set_global(Name, Value, ?USER) || Name := Value <- Parameters],
+    maps:foreach(fun warren_parameter:write/2, Parameters),
     Add = fun(Node) -> fun() -> element(1, ra:add_member(?KHEPRI, new_member(Node))) =:= ok end end,
     [true = until(Add(Node), in(?CATCH_UP)) || Node <- Others].
 
@@ -454,10 +467,15 @@ redeclare({Old, Exchanges, Bindings}) ->
                                            {ignore_location, amqqueue:qnode(Old)}),
     true = lists:member(Outcome, [new, existing]),
     %% An auto-delete exchange may have been deleted together with its last binding.
-    _ = [{ok, _} = rabbit_exchange:declare(element(2, X), element(3, X), element(4, X), element(5, X), element(6, X),
-                                           element(7, X), ?USER) || X <- Exchanges],
+    lists:foreach(fun redeclare_exchange/1, Exchanges),
     _ = [ok = rabbit_binding:add(Binding, ?USER) || Binding <- Bindings],
     Q.
+
+-spec redeclare_exchange(rabbit_types:exchange()) -> term().
+redeclare_exchange(Exchange) ->
+    Settings = rabbit_exchange:info(Exchange, [name, type, durable, auto_delete, internal, arguments]),
+    [Name, Type, Durable, AutoDelete, Internal, Arguments] = [Value || {_, Value} <- Settings],
+    {ok, _} = rabbit_exchange:declare(Name, Type, Durable, AutoDelete, Internal, Arguments, ?USER).
 
 keep_alive(Q, File) ->
     Loop = fun Loop(Interval) ->
@@ -497,9 +515,11 @@ dead_letter_targets(Names) ->
            Target =/= resource(Name)]
      || Name <- Names].
 
-%% source accesses the field of a binding by position, because not every image includes RabbitMQ's header files.
-source(Binding) -> element(2, Binding).
-is_default(Binding) -> element(4, source(Binding)) =:= <<>>.
+source(Binding) ->
+    [{_, VHost}, {_, Name}] = rabbit_binding:info(Binding, [vhost, source_name]),
+    rabbit_misc:r(VHost, exchange, Name).
+
+is_default(Binding) -> rabbit_binding:info(Binding, [source_name]) =:= [{source_name, <<>>}].
 
 encode(Term) -> base64:encode(term_to_binary(Term)).
 
@@ -565,18 +585,18 @@ until(Holds, Deadline) ->
     Holds() orelse (in(0) < Deadline andalso timer:sleep(50) =:= ok andalso until(Holds, Deadline)).
 
 %% self_test takes the node through the steps of a backup and of a restore, first as the base and then as another node.
-%% It needs the redirections that the self-test of warren_sandbox has installed, and it stops RabbitMQ.
-self_test(#{quorum := #{<<"name">> := TargetName} = Target, stream := Stream, classic := Removed}) ->
+%% It stops RabbitMQ.
+self_test(#{quorum := #{<<"name">> := TargetName} = Target, classic := Removed} = Queues) ->
+    _ = warren_sandbox:self_test(Queues),
+    Stream = warren_self_test:declare(<<"stream-copy">>, stream, []),
     Delay = [{<<"x-message-ttl">>, long, 1}, {<<"x-expires">>, long, 1000},
              {<<"x-dead-letter-exchange">>, longstr, <<"amq.direct">>}],
     Quorum = warren_self_test:declare(<<"quorum-delay">>, quorum, Delay),
     Classic = warren_self_test:declare(<<"classic-delay">>, classic, Delay),
-    Exchange = rabbit_misc:r(<<"/">>, exchange, <<"amq.direct">>),
-    ok = rabbit_binding:add({binding, Exchange, <<"key">>, resource(Target), []}, ?USER),
-    Topic = rabbit_misc:r(<<"/">>, exchange, <<"amq.topic">>),
-    ok = rabbit_binding:add({binding, Topic, <<"key">>, resource(Classic), []}, ?USER),
-    [warren_transfer:put_test_message(Name, <<"key">>) || Name <- [Quorum, Classic]],
-    Find = fun(#{<<"name">> := Name}, #{queues := Queues}) -> hd([Q || #{name := N} = Q <- Queues, N =:= Name]) end,
+    ok = warren_self_test:bind(<<"amq.direct">>, <<"key">>, Target),
+    ok = warren_self_test:bind(<<"amq.topic">>, <<"key">>, Classic),
+    [warren_transfer:put_test_message(Name, <<"key">>) || Name <- [Quorum, Classic, Stream]],
+    Find = fun(#{<<"name">> := Name}, #{queues := All}) -> hd([Q || #{name := N} = Q <- All, N =:= Name]) end,
 
     Surveyed = survey(null),
     [#{messages := 1, behind := false} = Find(Name, Surveyed) || Name <- [Quorum, Classic, Stream]],

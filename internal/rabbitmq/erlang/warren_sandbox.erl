@@ -15,7 +15,7 @@
 -actions([boot/1]).
 %% These functions are the targets of the redirected calls.
 -export([system_time/1, time_offset/1, send_after/3, args_policy_lookup/3, publish/5, lookup/1, read/2,
-         evaluate_retention/2]).
+         evaluate_retention/2, uid_of/2]).
 
 -define(REDIRECTED, [
     {rabbit_amqqueue_process, [{os, system_time, 1}, {rabbit_misc, send_after, 3},
@@ -54,7 +54,8 @@ install() ->
         timer:sleep(infinity)
     end),
     receive table_created -> ok end,
-    lists:foreach(fun({Module, Calls}) -> warren_redirect:load(Module, Calls, ?MODULE) end, ?REDIRECTED).
+    Optional = [{rabbit_sole_conn, [{ra_directory, uid_of, 2}]} || code:which(rabbit_sole_conn) =/= non_existing],
+    lists:foreach(fun({Module, Calls}) -> warren_redirect:load(Module, Calls, ?MODULE) end, ?REDIRECTED ++ Optional).
 
 %% set_clock sets the frozen clock of a queue's process, in milliseconds since 1970.
 set_clock(Pid, Time) ->
@@ -144,7 +145,14 @@ read(VHost, Directory) ->
 evaluate_retention(Directory, _Rules) ->
     osiris_log:evaluate_retention(Directory, []).
 
-%% self_test redirects the calls in a running node. The self-test of warren_replicas then checks their effect.
+%% RabbitMQ 4.4 can have a Raft group for the unique connections of AMQP 1.0 clients. The boot would wait for its leader
+%% for five minutes.
+-spec uid_of(atom(), atom()) -> undefined.
+uid_of(_System, _Server) ->
+    undefined.
+
+%% self_test redirects the calls in a running node. It is a part of the self-test of warren_replicas, which then checks
+%% their effect.
 self_test(#{classic := #{<<"vhost">> := VHost, <<"name">> := Name}}) ->
     install(),
     null = count_at_shutdown(rabbit_misc:r(VHost, queue, Name)),

@@ -7,32 +7,43 @@
 %% that the module relies on.
 -module(warren_self_test).
 
--export([run/1, declare/3, send/2, publish/2, await/1]).
+-export([run/1, declare/3, bind/3, send/2, publish/2, await/1]).
 -actions([run/1]).
 
-%% The timeouts for the boot and for the test of one module, in milliseconds.
--define(BOOT_TIMEOUT, 300000).
+%% The timeout for the test of one module, in milliseconds. The caller limits the time for the boot.
 -define(TIMEOUT, 120000).
+%% The number of times that await checks its condition. Unlike time, these checks slow down with the machine.
+-define(CHECKS, 1500).
 
-%% run tests the given modules in order. The result contains the reason for each module that failed.
+%% run tests the given modules in order, and returns a verdict for each. A test that fails can leave the node in any
+%% state, so the remaining modules are left out.
 run(Names) ->
-    ok = await_boot(?BOOT_TIMEOUT),
+    ok = await_boot(),
     Began = erlang:monotonic_time(millisecond),
     Queues = maps:from_list([{Type, declare(atom_to_binary(Type), Type, [])} || Type <- [quorum, stream, classic]]),
-    Failures = [{Name, Reason} || Name <- Names, {failed, Reason} <- [test(binary_to_atom(Name), Queues)]],
+    Verdicts = test_in_order(Names, Queues),
     {ok, Version} = application:get_key(rabbit, vsn),
     #{
         rabbitmq => list_to_binary(Version),
         otp => list_to_integer(erlang:system_info(otp_release)),
-        failures => maps:from_list(Failures),
+        verdicts => Verdicts,
         milliseconds => erlang:monotonic_time(millisecond) - Began
     }.
 
-await_boot(Remaining) ->
+-spec test_in_order([binary()], map()) -> [map()].
+test_in_order([], _) ->
+    [];
+test_in_order([Name | Rest], Queues) ->
+    case test(binary_to_atom(Name), Queues) of
+        passed -> [#{outcome => passed} | test_in_order(Rest, Queues)];
+        {unusable, Reason} -> [#{outcome => unusable, reason => Reason} | test_in_order(Rest, Queues)];
+        {Outcome, Reason} -> [#{outcome => Outcome, reason => Reason}]
+    end.
+
+await_boot() ->
     case rabbit:is_booted() of
         true -> ok;
-        false when Remaining > 0 -> timer:sleep(20), await_boot(Remaining - 20);
-        false -> error(rabbitmq_has_not_booted)
+        false -> timer:sleep(20), await_boot()
     end.
 
 %% declare declares a queue, and returns its name in the form that requests use.
@@ -41,6 +52,12 @@ declare(Name, Type, Arguments) ->
     Typed = [{<<"x-queue-type">>, longstr, atom_to_binary(Type)} | Arguments],
     {new, _} = rabbit_amqqueue:declare(Resource, true, false, Typed, none, <<"warren">>),
     #{<<"vhost">> => <<"/">>, <<"name">> => Name}.
+
+%% bind binds a queue to an exchange.
+-spec bind(binary(), binary(), #{binary() => binary()}) -> ok.
+bind(Exchange, Key, #{<<"name">> := Name}) ->
+    Binding = rabbit_binding:new(rabbit_misc:r(<<"/">>, exchange, Exchange), Key, rabbit_misc:r(<<"/">>, queue, Name), []),
+    rabbit_binding:add(Binding, <<"warren">>).
 
 %% send sends a transient message with the given properties to a queue, without a confirmation.
 -spec send(#{binary() => binary()}, [{atom(), term()}]) -> ok.
@@ -64,22 +81,27 @@ publish(#{<<"name">> := Name} = Id, Properties) ->
     {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, Name)),
     gen_server2:with_state(amqqueue:get_pid(Queue), fun(_) -> ok end).
 
-%% await waits until a condition holds. The timeout of the module's test limits the wait.
+%% await waits until a condition holds, and fails if it never does.
 -spec await(fun(() -> boolean())) -> ok.
-await(Condition) ->
+await(Condition) -> await(Condition, ?CHECKS).
+
+-spec await(fun(() -> boolean()), non_neg_integer()) -> ok.
+await(_, 0) ->
+    error(an_expected_effect_has_not_occurred);
+await(Condition, Checks) ->
     case Condition() of
         true -> ok;
-        false -> timer:sleep(20), await(Condition)
+        false -> timer:sleep(20), await(Condition, Checks - 1)
     end.
 
 test(Module, Queues) ->
     case persistent_term:get({warren, Module}, none) of
         none ->
-            failed("~w does not compile", [Module]);
+            {unusable, text("~w does not compile", [Module])};
         {_, Beam} ->
-            case missing_functions(Beam) of
+            case [io_lib:format("~w:~w/~b is missing", Function) || Function <- missing_functions(Beam)] of
                 [] -> exercise(Module, Queues);
-                Missing -> failed("~ts", [lists:join(", ", [io_lib:format("~w:~w/~b is missing", F) || F <- Missing])])
+                Missing -> {unusable, text("~ts", [lists:join(", ", Missing)])}
             end
     end.
 
@@ -108,11 +130,12 @@ exercise(Module, Queues) ->
         {'DOWN', Ref, _, _, Other} -> failed("~0tP", [Other, 12])
     after ?TIMEOUT ->
         exit(Pid, kill),
-        failed("the test of ~w did not finish within ~b s", [Module, ?TIMEOUT div 1000])
+        {timeout, text("the test of ~w ran out of time after ~b s", [Module, ?TIMEOUT div 1000])}
     end.
 
 where({Module, Function, _, Location}) ->
     io_lib:format(" in ~w:~w (line ~b)", [Module, Function, proplists:get_value(line, Location, 0)]).
 
-failed(Format, Arguments) ->
-    {failed, unicode:characters_to_binary(io_lib:format(Format, Arguments))}.
+failed(Format, Arguments) -> {failed, text(Format, Arguments)}.
+
+text(Format, Arguments) -> unicode:characters_to_binary(io_lib:format(Format, Arguments)).

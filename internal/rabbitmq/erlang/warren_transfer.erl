@@ -22,7 +22,7 @@
 %% These modules and functions only exist in some series, so the self-test does not require them.
 -series_specific([mc, mc_amqpl, {ra, member_overview, 2}, {rabbit_basic, delivery, 4}, {rabbit_basic, message, 3},
                   {rabbit_queue_type, cancel, 3}, {rabbit_queue_type, cancel, 5}, {rabbit_queue_type, deliver, 3},
-                  {rabbit_queue_type, deliver, 4}]).
+                  {rabbit_queue_type, deliver, 4}, {rabbit_fifo, make_delayed, 1}]).
 
 %% Milliseconds to wait for the client to connect, and for its next request.
 -define(ACCEPT_TIMEOUT, 60000).
@@ -39,6 +39,10 @@
 -define(HEAP_WORDS, 1000000).
 %% Milliseconds after which a receipt is deleted, which is 30 days.
 -define(RECEIPT_LIFETIME, 2592000000).
+%% Quorum queues hold a message back until its delivery time since this version of their state machine (RabbitMQ 4.4).
+-define(SCHEDULING_VERSION, 9).
+%% A consumer with this priority is served before the consumers of applications.
+-define(TOP_PRIORITY, (1 bsl 62)).
 -define(USER, <<"warren">>).
 
 -record(basic_message, {exchange_name, routing_keys, content, id, is_persistent}).
@@ -51,8 +55,8 @@
     delivery_limit = null,
     %% The messages that were taken and are not settled, as Id => {QueueName, ConsumerTag, MessageId}.
     held = #{},
-    %% The held messages that the source could drop if they were returned, as Id => Message.
-    at_limit = #{},
+    %% The held messages that the source could drop or deliver early if they were returned, as Id => Message.
+    unreturnable = #{},
     %% The held messages that the client has not received yet, newest first, as {Id, Message}.
     received = [],
     %% The messages of the last batch, if their blobs only refer to them, as Id => Message.
@@ -166,9 +170,11 @@ handle(<<"guarded">>, _, [], Session) ->
     {#{guarded => lists:all(fun({Class, _}) -> Class =:= ok end, Answers)}, [], Session};
 handle(<<"take">>, #{<<"queue">> := Name, <<"count">> := Count, <<"details">> := Details} = Request, [], Session) ->
     Queue = lookup(Name),
+    Taking = Session#session{source = amqqueue:get_name(Queue)},
     Filled =
-        case Session#session.received of
-            [] -> take(type(Queue), Queue, Count, Session#session{source = amqqueue:get_name(Queue)});
+        case {Session#session.received, Request} of
+            {[], #{<<"scheduled">> := true}} -> take_scheduled(Queue, Count, Taking);
+            {[], _} -> take(type(Queue), Queue, Count, Taking);
             _ -> Session
         end,
     {Batch, Rest} = split_batch(lists:reverse(Filled#session.received), Count, ?RESPONSE_BYTES, []),
@@ -200,7 +206,7 @@ handle(<<"history">>, #{<<"queue">> := Name}, [], Session) ->
     {history(lookup(Name)), [], Session};
 handle(<<"receipt">>, #{<<"name">> := Name, <<"prefix">> := Prefix}, [], Session) ->
     delete_old_receipts(Prefix),
-    case rabbit_runtime_parameters:value_global(binary_to_atom(Name)) of
+    case warren_parameter:read(Name, not_found) of
         not_found -> {#{}, [], Session};
         Record -> {#{record => Record}, [], Session}
     end;
@@ -231,17 +237,12 @@ handle(<<"put">>, #{<<"publishes">> := Publishes} = Request, Blobs, Session) ->
 
 -spec store_receipt(map()) -> ok.
 store_receipt(#{<<"name">> := Name, <<"record">> := Record}) ->
-    ok = rabbit_runtime_parameters:set_global(Name, Record#{<<"at">> => os:system_time(millisecond)}, ?USER).
+    warren_parameter:write(Name, Record#{<<"at">> => os:system_time(millisecond)}).
 
 -spec delete_old_receipts(binary()) -> ok.
 delete_old_receipts(Prefix) ->
     Cutoff = os:system_time(millisecond) - ?RECEIPT_LIFETIME,
-    _ = [
-        rabbit_runtime_parameters:clear_global(Name, ?USER)
-     || Parameter <- rabbit_runtime_parameters:list_global(),
-        #{name := Name, value := #{<<"at">> := At}} <- [maps:from_list(Parameter)],
-        At < Cutoff, string:prefix(atom_to_binary(Name), Prefix) =/= nomatch
-    ],
+    _ = [warren_parameter:delete(Name) || {Name, #{<<"at">> := At}} <- warren_parameter:list(Prefix), At < Cutoff],
     ok.
 
 %% history returns what the type queueHistory in the Go package messages describes. The type state of a quorum
@@ -255,10 +256,11 @@ history(Queue) ->
     end,
     %% Each node counts for its own channels. Older releases do not have this table.
     Arguments = [queue_delivery_metrics, amqqueue:get_name(Queue)],
-    Consumed = [
+    Count = fun({_, _, GotWithoutAck, _, DeliveredWithoutAck, _, Acknowledged, _, _}) ->
         GotWithoutAck + DeliveredWithoutAck + Acknowledged
-     || {ok, [{_, _, GotWithoutAck, _, DeliveredWithoutAck, _, Acknowledged, _, _}]} <-
-            erpc:multicall(rabbit_nodes:all_running(), ets, lookup, Arguments, ?QUEUE_TIMEOUT)
+    end,
+    Consumed = [
+        Count(Row) || {ok, [Row]} <- erpc:multicall(rabbit_nodes:all_running(), ets, lookup, Arguments, ?QUEUE_TIMEOUT)
     ],
     #{incarnation => erlang:phash2(Identity), consumed => lists:sum(Consumed), now => os:system_time(millisecond)}.
 
@@ -320,12 +322,15 @@ contents(classic, Queue) ->
     is_integer(Ready) orelse error(queue_is_not_running),
     #{ready => Ready, unacknowledged => Held, bytes => Bytes, consumers => Consumers, node => amqqueue:qnode(Queue)};
 contents(quorum, Queue) ->
+    {Version, Overview} = quorum_overview(Queue),
     #{
         num_messages := Total, num_ready_messages := Ready, num_consumers := Consumers,
         enqueue_message_bytes := ReadyBytes, checkout_message_bytes := HeldBytes,
         config := #{delivery_limit := Limit} = Config
-    } = quorum_overview(Queue),
+    } = Overview,
     #{
+        schedules => Version >= ?SCHEDULING_VERSION,
+        scheduled => if Version >= ?SCHEDULING_VERSION -> scheduled(Overview); true -> 0 end,
         ready => Ready, unacknowledged => Total - Ready, bytes => ReadyBytes + HeldBytes, consumers => Consumers,
         deliveryLimit => integer_or_null(Limit),
         deadLettersAtLeastOnce => maps:get(dead_letter_handler, Config, undefined) =:= at_least_once,
@@ -350,15 +355,27 @@ contents(stream, Queue) ->
         end,
     #{ready => Offsets, bytes => lists:sum([Call(filelib, file_size, [filename:join(Directory, S)]) || S <- Segments])}.
 
+%% scheduled counts the messages that wait for their delivery time. The queue does not tell them apart from those that
+%% wait for a retry, so the count is 0 for as long as the next message could be one of the latter.
+-spec scheduled(map()) -> non_neg_integer().
+scheduled(#{num_delayed_messages := Delayed, next_delayed_at := Next, config := #{delayed_retry := Retry}}) ->
+    Now = os:system_time(millisecond),
+    case Retry of
+        {_, _, LongestDelay} when Next =< Now + LongestDelay -> 0;
+        _ -> Delayed
+    end.
+
+%% quorum_overview returns the version of a queue's state machine, and its overview.
 quorum_overview(Queue) ->
     {ok, _, Leader} = ra:members(amqqueue:get_pid(Queue), ?QUEUE_TIMEOUT),
     case erlang:function_exported(ra, member_overview, 2) of
         true ->
-            {ok, #{machine := Overview}, _} = ra:member_overview(Leader, ?QUEUE_TIMEOUT),
-            Overview;
+            {ok, #{effective_machine_version := Version, machine := Overview}, _} =
+                ra:member_overview(Leader, ?QUEUE_TIMEOUT),
+            {Version, Overview};
         false ->
             {ok, {_, Overview}, _} = ra:local_query(Leader, fun rabbit_fifo:overview/1, ?QUEUE_TIMEOUT),
-            Overview
+            {rabbit_fifo:version(), Overview}
     end.
 
 integer_or_null(Value) when is_integer(Value), Value >= 0 -> Value;
@@ -371,8 +388,7 @@ integer_or_null(_) -> null.
 %% streams get one consumer for each batch.
 take(classic, Queue, Count, Session) ->
     poll(Queue, Count, ?RESPONSE_BYTES, Session);
-take(Type, Queue, Count, #session{queues = Queues, last_id = LastId} = Session) ->
-    Tag = <<"warren-", (integer_to_binary(erlang:unique_integer([positive])))/binary>>,
+take(Type, Queue, Count, #session{last_id = LastId} = Session) ->
     Arguments =
         case {Type, LastId} of
             {quorum, _} -> [];
@@ -380,15 +396,46 @@ take(Type, Queue, Count, #session{queues = Queues, last_id = LastId} = Session) 
             %% The ID of a stream's message is its offset.
             {stream, Offset} -> [{<<"x-stream-offset">>, long, Offset + 1}]
         end,
+    {Tag, Consuming} = consume(Queue, Arguments, Count, Session),
+    receive_batch(Queue, Tag, Count, Consuming).
+
+%% take_scheduled receives up to Count messages that are not due yet. A queue hands them out only after it has made
+%% them ready. It does both in one step, and no other consumer gets them if this one comes first and has room for all.
+-spec take_scheduled(amqqueue:amqqueue(), pos_integer(), #session{}) -> #session{}.
+take_scheduled(Queue, Count, Session) ->
+    Room = 2 * Count + 100,
+    {Tag, Consuming} = consume(Queue, [{<<"x-priority">>, long, ?TOP_PRIORITY}], Room, Session),
+    {_, Overview} = quorum_overview(Queue),
+    Released =
+        case Overview of
+            #{config := #{consumer_strategy := single_active}, num_consumers := Consumers} when Consumers > 1 ->
+                0;
+            #{num_ready_messages := 0} ->
+                Release = rabbit_fifo:make_delayed({retry, min(Count, scheduled(Overview))}),
+                {ok, {ok, Number}, _} = ra:process_command(amqqueue:get_pid(Queue), Release, ?QUEUE_TIMEOUT),
+                Number;
+            _ ->
+                0
+        end,
+    #session{received = Received, unreturnable = Unreturnable} = Taken = receive_batch(Queue, Tag, Released, Consuming),
+    Taken#session{unreturnable = maps:merge(Unreturnable, maps:from_list(Received))}.
+
+-spec consume(amqqueue:amqqueue(), list(), pos_integer(), #session{}) -> {binary(), #session{}}.
+consume(Queue, Arguments, Prefetch, #session{queues = Queues} = Session) ->
+    Tag = <<"warren-", (integer_to_binary(erlang:unique_integer([positive])))/binary>>,
     Consumer = #{
         consumer_tag => Tag, channel_pid => self(), args => Arguments, no_ack => false, exclusive_consume => false,
-        mode => {simple_prefetch, Count}, prefetch_count => Count, limiter_pid => none, limiter_active => false,
+        mode => {simple_prefetch, Prefetch}, prefetch_count => Prefetch, limiter_pid => none, limiter_active => false,
         ok_msg => undefined, acting_user => ?USER
     },
-    Limit = case Type of quorum -> maps:get(deliveryLimit, contents(quorum, Queue)); stream -> null end,
-    Consuming = apply_result(rabbit_queue_type:consume(Queue, Consumer, Queues), Session#session{delivery_limit = Limit}),
+    Limit = case type(Queue) of quorum -> maps:get(deliveryLimit, contents(quorum, Queue)); stream -> null end,
+    {Tag, apply_result(rabbit_queue_type:consume(Queue, Consumer, Queues), Session#session{delivery_limit = Limit})}.
+
+%% receive_batch waits for Count deliveries, and cancels the consumer.
+-spec receive_batch(amqqueue:amqqueue(), binary(), non_neg_integer(), #session{}) -> #session{}.
+receive_batch(Queue, Tag, Count, Session) ->
     IsFull = fun(#session{received = Received}) -> length(Received) >= Count end,
-    {_, Filled} = await(IsFull, ?DELIVERY_TIMEOUT, Consuming),
+    {_, Filled} = await(IsFull, ?DELIVERY_TIMEOUT, Session),
     apply_result(cancel(Queue, Tag, Filled#session.queues), Filled).
 
 poll(_, Count, Bytes, Session) when Count =:= 0; Bytes =< 0 ->
@@ -409,17 +456,14 @@ cancel(Queue, Tag, Queues) ->
     end.
 
 hold(Tag, {_, _, MessageId, _, Message}, #session{source = Name, held = Held, received = Received} = Session) ->
+    #session{delivery_limit = Limit, unreturnable = Unreturnable} = Session,
     Id = erlang:unique_integer([positive, monotonic]),
     Session#session{
         held = Held#{Id => {Name, Tag, MessageId}},
-        at_limit =
-            case Session of
-                #session{delivery_limit = null, at_limit = AtLimit} -> AtLimit;
-                #session{delivery_limit = Limit, at_limit = AtLimit} ->
-                    case delivery_count(Message) >= Limit of
-                        true -> AtLimit#{Id => Message};
-                        false -> AtLimit
-                    end
+        unreturnable =
+            case is_integer(Limit) andalso delivery_count(Message) >= Limit of
+                true -> Unreturnable#{Id => Message};
+                false -> Unreturnable
             end,
         received = [{Id, stored_form(Message)} | Received],
         last_id = MessageId
@@ -456,14 +500,15 @@ settle(Outcome, Ids, #session{held = Held} = Session) ->
     Groups = maps:to_list(lists:foldr(Group, #{}, lists:sort(Ids))),
     %% Consumer tags end with a growing number, so this is the order in which the batches were taken.
     Ordered = lists:sort(fun({{_, A}, _}, {{_, B}, _}) -> {byte_size(A), A} =< {byte_size(B), B} end, Groups),
-    Remaining = Session#session{held = maps:without(Ids, Held), at_limit = maps:without(Ids, Session#session.at_limit)},
+    Remaining = Session#session{held = maps:without(Ids, Held),
+                                unreturnable = maps:without(Ids, Session#session.unreturnable)},
     lists:foldl(Settle, Remaining, Ordered).
 
 %% give_back requeues all held messages, and waits until the queues have applied that and all
-%% acknowledgements. A message that has reached the delivery limit would be dropped, so it is replaced with
-%% a copy instead.
-give_back(#session{source = Source, at_limit = AtLimit} = Session) ->
-    {Ids, Messages} = lists:unzip(lists:sort(maps:to_list(AtLimit))),
+%% acknowledgements. A message that has reached the delivery limit would be dropped, and a scheduled message would
+%% be ready at once, so these are replaced with copies instead.
+give_back(#session{source = Source, unreturnable = Unreturnable} = Session) ->
+    {Ids, Messages} = lists:unzip(lists:sort(maps:to_list(Unreturnable))),
     {Outcomes, Copied} = put_messages([{Source, edit(Message, #{})} || Message <- Messages], Session),
     Replaced = settle(complete, [Id || {Id, confirmed} <- lists:zip(Ids, Outcomes)], Copied),
     Returned = settle(requeue, maps:keys(Replaced#session.held), Replaced#session{received = []}),
@@ -640,7 +685,7 @@ forget(Keys, #basic_message{} = Message) ->
             Properties
     end);
 forget(Keys, Message) ->
-    lists:foldl(fun(Key, Now) -> element(2, mc:take_annotation(Key, Now)) end, Message, Keys).
+    lists:foldl(fun(Key, Now) -> {_, Without} = mc:take_annotation(Key, Now), Without end, Message, Keys).
 
 %% dead_letter changes a message in the same way as a queue does when it dead-letters the message.
 dead_letter(#{<<"queue">> := #{<<"name">> := QueueName} = Name, <<"reason">> := Reason}, Message) ->
@@ -716,7 +761,7 @@ annotations({mc, Protocol, _, _} = Message) ->
     %% A dead-lettered message arrived in its current queue at the time when it was last dead-lettered.
     Deaths =
         case mc:get_annotation(deaths, Message) of
-            List when is_list(List) -> [Time || {_, {death, _, _, _, #{last_time := Time}}} <- List];
+            List when is_list(List) -> lists:map(fun({_, {death, _, _, _, #{last_time := Time}}}) -> Time end, List);
             _ -> []
         end,
     Times = [Time || Time <- [mc:get_annotation(rts, Message) | Deaths], is_integer(Time)],
@@ -725,8 +770,15 @@ annotations({mc, Protocol, _, _} = Message) ->
         hasDied => mc:get_annotation(deaths, Message) =/= undefined,
         routingKeys => [base64:encode(Key) || Key <- mc:routing_keys(Message)],
         ttl => integer_or_null(mc:ttl(Message)),
-        arrived => lists:max([0 | Times])
+        arrived => lists:max([0 | Times]),
+        deliveryTime => delivery_time(Message)
     }.
+
+%% A quorum queue notes the time that a publisher has asked for in dt. A consumer that defers a message sets the other key.
+-spec delivery_time(tuple()) -> non_neg_integer().
+delivery_time(Message) ->
+    Times = [mc:get_annotation(Key, Message) || Key <- [dt, <<"x-opt-delivery-time">>]],
+    lists:max([0 | [min(Time, 1 bsl 46) || Time <- Times, is_integer(Time)]]).
 
 amqp091_content(#basic_message{content = Content}) -> Content;
 amqp091_content(Message) -> mc:protocol_state(mc:convert(mc_amqpl, Message)).
@@ -962,7 +1014,33 @@ self_test(#{quorum := Quorum, stream := Stream, classic := Classic}) ->
     take_test_message(Quorum, <<"other.key">>, complete),
     put_test_blob(Stream, #{}, Blob),
     #{type := stream, ready := 1} = Describe(Stream),
-    take_test_message(Stream, <<"test.key">>, complete).
+    take_test_message(Stream, <<"test.key">>, complete),
+    test_receipts(),
+    maps:get(schedules, Describe(Quorum)) andalso test_scheduling(Quorum, Blob, Describe).
+
+-spec test_receipts() -> [].
+test_receipts() ->
+    Request = #{<<"name">> => <<"receipt.new">>, <<"prefix">> => <<"receipt.">>, <<"record">> => #{<<"done">> => []}},
+    ok = warren_parameter:write(<<"receipt.old">>, #{<<"at">> => 0}),
+    ok = store_receipt(Request),
+    {#{record := #{<<"done">> := []}}, [], _} = handle(<<"receipt">>, Request, [], #session{}),
+    [] = warren_parameter:list(<<"receipt.old">>).
+
+%% A scheduled message that is taken and given back must still be scheduled.
+-spec test_scheduling(map(), binary(), fun((map()) -> map())) -> term().
+test_scheduling(Name, Blob, Describe) ->
+    Time = os:system_time(millisecond) + 3600000,
+    put_test_blob(Name, #{}, term_to_binary(mc:set_annotation(dt, Time, binary_to_term(Blob)))),
+    Take = fun(Acknowledges) ->
+        #{scheduled := 1, ready := 0} = Describe(Name),
+        in_test_session(fun(Session) ->
+            Request = #{<<"queue">> => Name, <<"count">> => 1, <<"details">> => false, <<"scheduled">> => true},
+            {#{messages := [#{id := Id, deliveryTime := Time}]}, _, Holding} = handle(<<"take">>, Request, [], Session),
+            {ok, settle(complete, [Id || Acknowledges], Holding)}
+        end)
+    end,
+    lists:foreach(Take, [false, true]),
+    #{ready := 0, unacknowledged := 0} = Describe(Name).
 
 put_test_message(Name, RoutingKey) ->
     Exchange = rabbit_misc:r(<<"/">>, exchange, <<"amq.topic">>),

@@ -27,6 +27,7 @@ import (
 	"warren/internal/tempnode"
 	"warren/operate/backup/archive"
 	"warren/topology"
+	"warren/topology/render"
 )
 
 // Survey is a node's report on its queues. It comes either from a running cluster node or from a sandbox,
@@ -256,7 +257,11 @@ type Assignment struct {
 func (s *Sandbox) BootAlone(
 	ctx context.Context, files map[string][]byte, a Assignment,
 ) (result Survey, err error) {
-	options := tempnode.BootOptions{Sandbox: true}
+	// Seal stores the record of the lost replicas, which can be large.
+	advanced := "[{rabbit, [" + render.RuntimeParameters(nil) + "]}].\n"
+	options := tempnode.BootOptions{
+		Sandbox: true, Files: []engine.File{{Path: topology.AdvancedConfigPath, Content: advanced}},
+	}
 	for name, content := range archive.FilesUnder(archive.RabbitMQDir, files) {
 		options.Files = append(options.Files, engine.File{Path: name, Content: string(content)})
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"warren/internal/english"
 	"warren/internal/rabbitmq"
@@ -129,6 +130,10 @@ func (item *batchItem) setDestination(q *Queue) {
 	}
 	if q.Type == "other" {
 		item.keep("%s has a special queue type that belongs to a plugin", describeName(item.queue))
+		return
+	}
+	if !q.Schedules && item.deliveryTime.After(time.Now()) {
+		item.keep("they are scheduled for later, and %s would deliver them at once", describeName(item.queue))
 		return
 	}
 	if item.action == sendBack && q.Consumers == 0 {

@@ -56,6 +56,8 @@ type Message struct {
 	// HeaderTypes has the structure of the headers, with the name of an AMQP type in place of each value.
 	HeaderTypes map[string]any `json:"headerTypes,omitempty"`
 
+	// deliveryTime is the time until which a quorum queue holds the message back, if it is scheduled.
+	deliveryTime time.Time
 	// position is the number of messages that precede this one in its source.
 	position int
 	// id identifies the message on the connection that read it, and stored is the message in RabbitMQ's
@@ -104,6 +106,7 @@ type messageFields struct {
 	RoutingKeys        [][]byte
 	Size, MetadataSize int
 	Arrived            int64
+	DeliveryTime       int64
 	TTL                *int64
 	// HasDied is false if RabbitMQ has no record of its own that it dead-lettered the message, whatever the
 	// x-death header claims. See Death.Republished.
@@ -127,6 +130,9 @@ func (f messageFields) toMessage(stored []byte) Message {
 	}
 	if f.Arrived > 0 {
 		m.Arrived = time.UnixMilli(f.Arrived)
+	}
+	if f.DeliveryTime > 0 {
+		m.deliveryTime = time.UnixMilli(f.DeliveryTime)
 	}
 	if f.Death == nil {
 		return m

@@ -20,9 +20,13 @@ type Queue struct {
 	// Ready counts the messages that can be delivered now. For a stream, it counts the offsets, that is, the
 	// positions in the stream's log.
 	Ready int
-	// Unacknowledged counts all other messages, which are held by consumers, waiting for a delayed retry, or
-	// being dead-lettered with the at-least-once strategy.
+	// Unacknowledged counts all other messages, which are held by consumers, waiting for a delayed retry or for
+	// their delivery time, or being dead-lettered with the at-least-once strategy.
 	Unacknowledged int
+	// Scheduled counts those of them that wait for their delivery time, unless they could be mistaken for
+	// retries. Schedules is true if the queue holds such messages back, as quorum queues do since RabbitMQ 4.4.
+	Scheduled int
+	Schedules bool
 	// Bytes is the size of all messages.
 	Bytes     int64
 	Consumers int
@@ -127,8 +131,8 @@ func (q Queue) sizeOf(m Message) int64 {
 }
 
 // Deadline returns the time at which a message expires in the queue, using the shorter of the queue's TTL
-// and the message's TTL. It returns false if the message does not expire, or if its arrival time is
-// unknown.
+// and the message's TTL. A scheduled message does not expire before it is due. Deadline returns false if the
+// message does not expire, or if its arrival time is unknown.
 func (q Queue) Deadline(m Message) (time.Time, bool) {
 	ttl := m.TTL
 	if ttl == nil || q.MessageTTL != nil && *q.MessageTTL < *ttl {
@@ -137,5 +141,9 @@ func (q Queue) Deadline(m Message) (time.Time, bool) {
 	if ttl == nil || m.Arrived.IsZero() || q.Type == topology.StreamQueue {
 		return time.Time{}, false
 	}
-	return m.Arrived.Add(*ttl), true
+	deadline := m.Arrived.Add(*ttl)
+	if q.Schedules && m.deliveryTime.After(deadline) {
+		return m.deliveryTime, true
+	}
+	return deadline, true
 }

@@ -50,6 +50,8 @@ type Transfer struct {
 	// keeps a message. The transfer then stops as soon as a destination does not accept a message. It may also
 	// run on a queue whose delivery limit cannot be raised (see execute).
 	Drains bool
+	// Scheduled makes the transfer read the messages that [Queue.Scheduled] counts, instead of the ready ones.
+	Scheduled bool
 	// Limit is the maximum number of messages to remove from the source. Zero means no limit.
 	Limit int
 	// Done, if set, is called after each batch. The transfer stops when it returns true.
@@ -258,7 +260,7 @@ func (r *transferRun) beginPass(ctx context.Context) error {
 	}
 
 	r.session = r.From.session
-	r.total = current.Ready
+	r.total = r.available(current)
 	if r.maxRead > 0 {
 		r.total = min(r.total, r.maxRead)
 	}
@@ -266,6 +268,14 @@ func (r *transferRun) beginPass(ctx context.Context) error {
 	r.batchSize = 1
 	clear(r.result.Kept)
 	return nil
+}
+
+// available returns the number of messages that the transfer can read from a queue.
+func (t Transfer) available(q Queue) int {
+	if t.Scheduled {
+		return q.Scheduled
+	}
+	return q.Ready
 }
 
 // readBatch reads the next batch into pending. If the pass is complete, pending stays empty.
@@ -285,7 +295,10 @@ func (r *transferRun) readBatch(ctx context.Context) error {
 		}
 	}
 	var response struct{ Messages []messageFields }
-	fields := request{"queue": r.Queue, "count": count, "details": r.Details, "types": r.BeforeRemove != nil}
+	fields := request{
+		"queue": r.Queue, "count": count, "details": r.Details, "types": r.BeforeRemove != nil,
+		"scheduled": r.Scheduled,
+	}
 	// A message stays on the node if only this connection needs it.
 	fields["references"] = r.To == r.From && !r.Details && r.BeforeRemove == nil
 	if !r.Details && len(r.Headers) > 0 {
@@ -339,7 +352,7 @@ func (r *transferRun) checkExhausted(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if current.Ready > 0 && current.Type != topology.StreamQueue {
+	if r.available(current) > 0 && current.Type != topology.StreamQueue {
 		return fmt.Errorf("%s contains messages but does not deliver them, which happens while another client "+
 			"is its single active consumer", current)
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"warren/definitions"
+	"warren/internal/english"
 	"warren/operate/messages"
 	"warren/topology"
 )
@@ -32,6 +33,11 @@ func (m Move) check(from, to messages.Queue, actual *definitions.Application) er
 	problems := []error{checkCapacity(from, to)}
 	if err := to.CheckPermanent(); err != nil {
 		problems = append(problems, fmt.Errorf("%w. Choose a permanent queue", err))
+	}
+	if from.Scheduled > 0 && !to.Schedules {
+		problems = append(problems, fmt.Errorf("%s has %s, which a %s queue would deliver at once. Choose a "+
+			"quorum queue, or wait until they are due", from, english.Plural(from.Scheduled, "scheduled message"),
+			to.Type))
 	}
 	if m.newQueue != nil && m.newQueue.QueueType() != "" && m.newQueue.QueueType() != to.Type {
 		problems = append(problems, fmt.Errorf("%s already exists as a %s queue. Choose another name", to, to.Type))
@@ -88,7 +94,7 @@ func formatArgument(queue definitions.Item, name string) string {
 }
 
 func checkCapacity(from, to messages.Queue) error {
-	if err := to.CheckCapacity(from.Ready, from.Bytes); err != nil {
+	if err := to.CheckCapacity(from.Ready+from.Scheduled, from.Bytes); err != nil {
 		return fmt.Errorf("%w. Raise the limit, or let consumers make room first", err)
 	}
 	return nil

@@ -281,7 +281,7 @@ func keepsArrivals(from messages.Queue, moved int) bool {
 	return moved == from.Ready && from.Consumers == 0 && from.Unacknowledged == 0 && from.MessageTTL == nil
 }
 
-// awaitMessages waits until the old queue has messages that are ready, or until it is empty and none has
+// awaitMessages waits until the old queue has messages that can be moved, or until it is empty and none has
 // arrived for the quiet period, which has begun at quietSince. done is true in the second case.
 func (r *moveRun) awaitMessages(
 	ctx context.Context, quietSince time.Time,
@@ -295,7 +295,7 @@ func (r *moveRun) awaitMessages(
 		case err != nil:
 			quietSince = time.Now()
 			return err
-		case from.Ready > 0:
+		case from.Ready > 0 || from.Scheduled > 0:
 			return nil
 		case from.Unacknowledged > 0:
 			quietSince = time.Now()
@@ -320,8 +320,8 @@ func (r *moveRun) awaitMessages(
 	return from, done, err
 }
 
-// transfer moves the ready messages of the old queue. It starts only if all of them fit, because requeuing
-// messages in a quorum queue can count against their delivery limit.
+// transfer moves the ready messages of the old queue, or else its scheduled messages. It starts only if all
+// of them fit, because requeuing messages in a quorum queue can count against their delivery limit.
 func (r *moveRun) transfer(ctx context.Context, from messages.Queue) error {
 	to, err := r.broker.Describe(ctx, r.queueName(r.To))
 	if errors.Is(err, messages.ErrNoQueue) {
@@ -336,8 +336,9 @@ func (r *moveRun) transfer(ctx context.Context, from messages.Queue) error {
 		return err
 	}
 	result, err := messages.Transfer{
-		From: r.broker, Queue: from.QueueName, To: r.broker, Drains: true, Progress: r.Progress,
-		Decide: func(messages.Message) messages.Decision { return messages.Enqueue(to.QueueName) },
+		From: r.broker, Queue: from.QueueName, To: r.broker, Drains: true, Scheduled: from.Ready == 0,
+		Progress: r.Progress,
+		Decide:   func(messages.Message) messages.Decision { return messages.Enqueue(to.QueueName) },
 	}.Run(ctx)
 	r.result.Messages += result.Moved
 	if err != nil {

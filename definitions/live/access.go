@@ -3,7 +3,6 @@ package live
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
@@ -205,11 +204,7 @@ func (s *State) saveAccess(ctx context.Context, record definitions.AccessRecord)
 	if s.hasAccessRecord(record) {
 		return nil
 	}
-	err := s.send(ctx, request{
-		method: http.MethodPut, path: Path("global-parameters", definitions.AccessParameter),
-		body: map[string]any{"name": definitions.AccessParameter, "value": record},
-	})
-	if err != nil {
+	if err := s.saveRecord(ctx, definitions.AccessParameter, record); err != nil {
 		return fmt.Errorf("recording the changes of access: %w", err)
 	}
 	s.access = record

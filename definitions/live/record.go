@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 
 	"warren/definitions"
 )
@@ -59,12 +58,15 @@ func (s *State) saveOwned(ctx context.Context, owned definitions.Owned) error {
 	if maps.Equal(owned, s.Owned) {
 		return nil
 	}
-	value := map[string]any{"name": definitions.OwnersParameter, "value": owned}
-	path := Path("global-parameters", definitions.OwnersParameter)
-	err := s.send(context.WithoutCancel(ctx), request{method: http.MethodPut, path: path, body: value})
-	if err != nil {
+	if err := s.saveRecord(context.WithoutCancel(ctx), definitions.OwnersParameter, owned); err != nil {
 		return fmt.Errorf("recording the definitions that Warren manages: %w", err)
 	}
 	s.Owned = owned
 	return nil
+}
+
+// saveRecord stores a record in the global parameter with the given name.
+func (s *State) saveRecord(ctx context.Context, name string, record any) error {
+	item := definitions.NewItem(definitions.GlobalParameter, map[string]any{"name": name, "value": record})
+	return s.send(ctx, declareRequests(item, s.Actual, "", "")...)
 }

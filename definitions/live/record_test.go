@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -133,4 +134,15 @@ func TestAFailedRunKeepsOnlyWhatItMayHaveCreated(t *testing.T) {
 		require.Error(t, err)
 		assert.Equal(t, want, slices.Collect(maps.Keys(h.state.Owned)), status)
 	}
+}
+
+func TestALargeRecordIsImported(t *testing.T) {
+	b := &fakeBroker{}
+	state := b.startCluster(t, &definitions.Application{})
+	owned := definitions.Owned{}
+	for i := range 5000 {
+		owned.Claim(definitions.ID{Kind: definitions.Queue, VHost: "/", Name: strconv.Itoa(i)})
+	}
+	require.NoError(t, state.saveOwned(t.Context(), owned))
+	assert.Equal(t, []string{"POST definitions"}, b.changes)
 }

@@ -113,9 +113,9 @@ func declareRequests(
 	method := http.MethodPut
 	settings := requestBody(item)
 	var followUps []request
-	// Two cases need the endpoint that imports definitions. Only that endpoint accepts a topic permission for
-	// an exchange that does not exist, and only that endpoint accepts a name that cannot appear in a path.
-	if item.Kind == definitions.TopicPermission || hasUnaddressableName(item) {
+	// Three cases need the endpoint that imports definitions. Only that endpoint accepts a topic permission for
+	// an exchange that does not exist, a name that cannot appear in a path, and a value of any size.
+	if item.Kind == definitions.TopicPermission || hasUnaddressableName(item) || isLargeParameter(item) {
 		return []request{{method: http.MethodPost, path: "definitions", body: item.AsExport()}}
 	}
 	switch item.Kind {
@@ -149,6 +149,14 @@ func hasUnaddressableName(item definitions.Item) bool {
 	kinds := []definitions.Kind{definitions.Exchange, definitions.Queue, definitions.Binding}
 	return slices.Contains(kinds, item.Kind) &&
 		slices.ContainsFunc(strings.Split(itemPath(item), "/"), rabbitmq.IsUnaddressable)
+}
+
+// isLargeParameter reports whether an item is a global parameter with a large value, such as one of Warren's
+// records. Since 4.3.8, RabbitMQ ends a request other than an import if its decoded body takes up 64 MB,
+// which is many times the size of the JSON. No setting changes that.
+func isLargeParameter(item definitions.Item) bool {
+	const maxSmallBytes = 128 << 10
+	return item.Kind == definitions.GlobalParameter && len(definitions.Canonical(item.Properties)) > maxSmallBytes
 }
 
 // limitRequests returns the requests that set the desired limits and delete all other limits.

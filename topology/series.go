@@ -130,6 +130,10 @@ func (s Series) WALKeyPrefix() string {
 	return "raft"
 }
 
+// SpreadsReplicasOverZones reports whether RabbitMQ can place the replicas of a new quorum queue on nodes
+// that have different values of a node tag.
+func (s Series) SpreadsReplicasOverZones() bool { return s.atLeast(4, 4) }
+
 // HasAnonymousLogin reports whether the series lets clients log in without a username by default. Setting
 // anonymous_login_user to none disables such logins.
 func (s Series) HasAnonymousLogin() bool { return s.atLeast(4, 0) }

@@ -28,7 +28,7 @@ func (h *dockerHost) newReconcileJob(
 ) (*docker.Container, error) {
 	cluster := h.Topology
 	desired := plan.Desired{
-		Scope: plan.ScopeReconcile, Nodes: preflight.Nodes(cluster.Nodes), Users: cluster.ManagedUsers(),
+		Scope: plan.ScopeReconcile, Nodes: preflight.Nodes(cluster), Users: cluster.ManagedUsers(),
 	}
 	job := h.agentJob(cluster.ReconcileJobName(), topology.ReconcileJobHost, desired,
 		h.TLS.reconcileFiles(cluster))

@@ -220,6 +220,7 @@ func desiredAtStart(cluster *topology.Cluster, node topology.Node, hadData bool)
 	}
 	for _, n := range nodesFor(cluster, node) {
 		if n.Seed || n.Name == desired.Self {
+			n.Zone = "" // A starting node places no replicas, and need not restart when another zone changes.
 			desired.Nodes = append(desired.Nodes, n)
 		}
 	}
@@ -230,7 +231,7 @@ func desiredAtStart(cluster *topology.Cluster, node topology.Node, hadData bool)
 // The agent does not need their real types, and changing the type of one node would otherwise replace the
 // containers of the other nodes.
 func nodesFor(cluster *topology.Cluster, node topology.Node) []plan.DesiredNode {
-	nodes := preflight.Nodes(cluster.Nodes)
+	nodes := preflight.Nodes(cluster)
 	for i, n := range nodes {
 		if string(n.Name) != node.NodeName() {
 			nodes[i].Type = topology.Disc

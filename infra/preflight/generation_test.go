@@ -25,7 +25,7 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 		}
 		yes := plan.Known(true)
 		queue := plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: "q"}, Type: plan.Quorum}
-		for _, n := range Nodes(cluster.Nodes) {
+		for _, n := range Nodes(cluster) {
 			live.Observed.Nodes = append(live.Observed.Nodes, plan.Node{
 				Name: n.Name, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("c"),
 			})
@@ -68,7 +68,7 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 	} {
 		live := healthy()
 		test.change(live)
-		nodes := Nodes(cluster.Nodes)
+		nodes := Nodes(cluster)
 		assert.Equal(t, test.join, live.AgentJobGeneration("", join.Name,
 			plan.Desired{Scope: plan.ScopeJoin, Self: nodes[0].Name, Nodes: nodes}), name)
 		assert.Equal(t, test.reconcile, live.AgentJobGeneration("", reconcile.Name,

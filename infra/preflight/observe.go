@@ -91,7 +91,7 @@ type Container struct {
 // Pulumi state that manages the stack. Either may be empty if it is not known yet.
 func Desired(cluster *topology.Cluster, cookie, owner string) plan.Desired {
 	d := plan.Desired{
-		Scope: plan.ScopeDeployment, Stack: cluster.QualifiedStack(), Nodes: Nodes(cluster.Nodes),
+		Scope: plan.ScopeDeployment, Stack: cluster.QualifiedStack(), Nodes: Nodes(cluster),
 		Series: cluster.Series, Owner: owner, Distribution: cluster.Distribution(),
 	}
 	if cookie != "" {
@@ -101,10 +101,13 @@ func Desired(cluster *topology.Cluster, cookie, owner string) plan.Desired {
 }
 
 // Nodes converts a cluster's nodes to the planner's type.
-func Nodes(nodes []topology.Node) []plan.DesiredNode {
-	desired := make([]plan.DesiredNode, len(nodes))
-	for i, n := range nodes {
-		desired[i] = plan.DesiredNode{Name: plan.NodeName(n.NodeName()), Type: n.Type, Seed: i < topology.SeedCount}
+func Nodes(cluster *topology.Cluster) []plan.DesiredNode {
+	desired := make([]plan.DesiredNode, len(cluster.Nodes))
+	for i, n := range cluster.Nodes {
+		desired[i] = plan.DesiredNode{
+			Name: plan.NodeName(n.NodeName()), Type: n.Type, Seed: i < topology.SeedCount,
+			Zone: cluster.Host(n.Host).Zone,
+		}
 	}
 	return desired
 }
@@ -248,7 +251,7 @@ func queryAgents(
 ) (best plan.State) {
 	ctx, cancel := context.WithTimeout(ctx, ObserveTimeout)
 	defer cancel()
-	nodes := Nodes(cluster.Nodes)
+	nodes := Nodes(cluster)
 	for _, c := range containers {
 		name := nodeOf(c)
 		known := func(n plan.DesiredNode) bool { return n.Name == name }

@@ -39,7 +39,7 @@ func RepairBeforeStop(
 ) error {
 	self := plan.NodeName(n.NodeName())
 	desired := plan.Desired{
-		Scope: plan.ScopeRepair, Stack: cluster.QualifiedStack(), Nodes: preflight.Nodes(cluster.Nodes),
+		Scope: plan.ScopeRepair, Stack: cluster.QualifiedStack(), Nodes: preflight.Nodes(cluster),
 	}
 	if _, moves := s.MovesFrom(n); moves || s.Node(n).State != plan.Serving || !s.HasWork(desired) {
 		return nil

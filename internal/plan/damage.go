@@ -84,7 +84,7 @@ func (e *Evaluator) queueDamage(q *Queue) (RefusalKind, []NodeName) {
 	// While a host is unreachable, the restore of a lost replica may have to be postponed.
 	for _, node := range e.Desired.Names() {
 		isMissing := !q.HasReplicaOn(node) && slices.Contains(e.LostReplicasOf(node), q.QueueID)
-		if isMissing && len(e.Desired.Unreachable) == 0 {
+		if isMissing && !e.restoredInOtherZone(q, node) && len(e.Desired.Unreachable) == 0 {
 			return ReplicaOffline, []NodeName{node}
 		}
 	}

@@ -97,6 +97,8 @@ type DesiredNode struct {
 	// Seed is true if the node is a seed: one of the nodes that new nodes contact to find the cluster, and
 	// that may form a new cluster.
 	Seed bool `json:"seed"`
+	// Zone is the zone of the node's host, if the hosts have zones. It guides the placement of replicas.
+	Zone string `json:"zone,omitempty"`
 }
 
 // Contains reports whether a node is part of the stack.

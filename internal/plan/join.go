@@ -135,14 +135,14 @@ func (p *planner) restoreReplicas(self NodeName) {
 		return
 	}
 	lost := setOf(p.LostReplicasOf(self))
-	existing := map[QueueID]bool{}
+	existing := map[QueueID]*Queue{}
 	var toReplace []*Queue
 	for i := range p.Queues {
 		q := &p.Queues[i]
 		if !q.Replicated() {
 			continue
 		}
-		existing[q.QueueID] = true
+		existing[q.QueueID] = q
 		r, hasReplica := q.ReplicaOn(self)
 		switch {
 		// The queue has no replica on this node, and is not supposed to have one.
@@ -150,9 +150,13 @@ func (p *planner) restoreReplicas(self NodeName) {
 		case p.skipIfUnhealthy(q):
 		case hasReplica && (p.needsRebuild(q, self) || !p.rules.has(RuleReplicas) && !r.Available()):
 			toReplace = append(toReplace, q)
+		case p.restoredInOtherZone(q, self):
+			for _, node := range q.nodes(Replica.isCatchingUp) {
+				p.wait(RuleRecordLost.forQueue(ReplicaCaughtUp, node, q.QueueID))
+			}
 		case !hasReplica && p.postponeIfUnsafe(q, self):
 		case !hasReplica:
-			p.try(p.addReplica(q, self))
+			p.try(p.addReplica(q, p.restoreTarget(q, self)))
 		case !r.Available() && !p.isAbandoned(q, self):
 			p.wait(RuleRecordLost.forQueue(ReplicaCaughtUp, self, q.QueueID))
 		}
@@ -197,17 +201,16 @@ func queueIDs(queues []*Queue) []QueueID {
 }
 
 // clearRestored removes restored replicas from the node's record of lost replicas, once no other work is
-// pending. existing is the set of replicated queues that still exist. Replicas of deleted queues are
+// pending. existing contains the replicated queues that still exist. Replicas of deleted queues are
 // removed from the record too, but replicas of unhealthy queues stay in it.
-func (p *planner) clearRestored(self NodeName, existing map[QueueID]bool) {
+func (p *planner) clearRestored(self NodeName, existing map[QueueID]*Queue) {
 	recorded := p.LostReplicasOf(self)
 	if len(recorded) == 0 || p.rules.has(RuleRecordLost) && p.hasPendingWork() {
 		return
 	}
 	var remaining []QueueID
 	for _, id := range recorded {
-		restored := p.Holds(Condition{Predicate: ReplicaCaughtUp, Node: self, Queue: id})
-		if existing[id] && p.rules.has(RuleRecordLost) && !restored {
+		if q := existing[id]; q != nil && p.rules.has(RuleRecordLost) && !p.isRestored(q, self) {
 			remaining = append(remaining, id)
 		}
 	}

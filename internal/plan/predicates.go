@@ -504,7 +504,7 @@ func (e *Evaluator) recordStaysComplete(a Action) bool {
 	kept := setOf(a.Queues)
 	for _, id := range e.LostReplicasOf(a.Node) {
 		q, found := e.Queue(id)
-		if e.Desired.Contains(a.Node) && !kept[id] && found && !replicaCaughtUp(e, &q, a.Node) {
+		if e.Desired.Contains(a.Node) && !kept[id] && found && !e.isRestored(&q, a.Node) {
 			return false
 		}
 	}

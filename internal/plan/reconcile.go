@@ -179,8 +179,9 @@ func (p *planner) drainedMembers(q *Queue) []NodeName {
 }
 
 // growQueues adds the missing replicas of queues and streams on the stack's nodes. It adds one replica per
-// queue at a time, and waits until that replica is a voter. New replicas go to the node with the fewest
-// replicas. A queue with pending work is skipped, and does not block the other queues.
+// queue at a time, and waits until that replica is a voter. New replicas go to the zone with the fewest
+// replicas of the queue, and there to the node with the fewest replicas. A queue with pending work is
+// skipped, and does not block the other queues.
 func (p *planner) growQueues() {
 	busy := map[QueueID]bool{}
 	for _, a := range p.Actions {
@@ -228,15 +229,20 @@ func (p *planner) growQueue(q *Queue, replicaCounts map[NodeName]int) {
 		return
 	}
 	// Prefer a node that has lost a replica of this queue, because that replica would be restored on it in any
-	// case. A lower priority value wins.
+	// case, unless it would crowd the node's zone. A lower priority value wins.
 	priority := func(n NodeName) int {
-		if slices.Contains(p.LostReplicasOf(n), q.QueueID) {
+		if slices.Contains(p.LostReplicasOf(n), q.QueueID) && p.restoreTarget(q, n) == n {
 			return 0
 		}
 		return 1
 	}
+	inZone := p.Desired.countByZone(q.Members())
 	target := slices.MinFunc(candidates, func(a, b NodeName) int {
-		return cmp.Or(cmp.Compare(priority(a), priority(b)), cmp.Compare(replicaCounts[a], replicaCounts[b]))
+		return cmp.Or(
+			cmp.Compare(priority(a), priority(b)),
+			cmp.Compare(inZone[p.Desired.Zone(a)], inZone[p.Desired.Zone(b)]),
+			cmp.Compare(replicaCounts[a], replicaCounts[b]),
+		)
 	})
 	added := p.try(p.addReplica(q, target))
 	if added {

@@ -110,6 +110,14 @@ func (e *Examination) addReplicaCommand(
 	return queueCommand(e.anyNode(), queue, "rabbitmq-queues", "add_member", nil, nodeName)
 }
 
+// removeReplicaCommand returns a command line that removes a queue's replica on a node.
+func (e *Examination) removeReplicaCommand(q *plan.Queue, node plan.NodeName) string {
+	if q.Type == plan.Stream {
+		return queueCommand(e.anyNode(), q.QueueID, "rabbitmq-streams", "delete_replica", nil, string(node))
+	}
+	return queueCommand(e.anyNode(), q.QueueID, "rabbitmq-queues", "delete_member", nil, string(node))
+}
+
 // anyNode returns a node to run commands on, preferring a node that responds.
 func (e *Examination) anyNode() NodeStatus { return e.peerOf("") }
 

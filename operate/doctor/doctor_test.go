@@ -206,6 +206,10 @@ func diagnosisTests() []diagnosisTest {
 		{"queue-listing-failed", "no node answers", "Fix the node problems first", func(e *examinationFixture) {
 			e.Status.QueuesError = "no node answers"
 		}},
+		{"replicas-in-one-zone", "ha_queue: has 2 of its 3 replicas in zone a",
+			"add_member --vhost / -- ha_queue rabbit@rabbit5", func(e *examinationFixture) {
+				placeInZones(e, "a", "a", "b", "b", "c")
+			}},
 		{"delay-queue-expires", "ha_queue: is a quorum queue that can expire", "default_queue_type",
 			func(e *examinationFixture) {
 				e.Status.Queues[0].Policy = map[string]any{"expires": 13000, "message-ttl": 3000}

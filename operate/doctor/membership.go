@@ -195,18 +195,18 @@ func (e *Examination) explainUnexpectedMember(member string) (string, []string) 
 // decide returns the decision of the planner (package plan) for the examined state. self is the Erlang name
 // of the node that wants to join, and is empty for scopes other than plan.ScopeJoin.
 func (e *Examination) decide(scope plan.Scope, self string) plan.Decision {
-	d := e.desired()
+	d := e.Status.desired()
 	d.Scope, d.Self = scope, plan.NodeName(self)
 	return plan.Plan(e.Status.state, d)
 }
 
 // desired returns the stack's nodes and release series as the planner needs them.
-func (e *Examination) desired() (d plan.Desired) {
-	for i, node := range e.Status.Nodes {
+func (s *Status) desired() (d plan.Desired) {
+	for i, node := range s.Nodes {
 		d.Nodes = append(d.Nodes, plan.DesiredNode{
-			Name: plan.NodeName(node.NodeName), Type: node.Type, Seed: i < topology.SeedCount,
+			Name: plan.NodeName(node.NodeName), Type: node.Type, Seed: i < topology.SeedCount, Zone: node.Zone,
 		})
 	}
-	d.Series, _ = topology.ParseSeries(e.Status.Series)
+	d.Series, _ = topology.ParseSeries(s.Series)
 	return d
 }

@@ -110,6 +110,7 @@ func observeStatus(ctx context.Context, c *cluster.Cluster, detail observe.Detai
 		apiRequests.Go(func() {
 			defer cancelAPI()
 			status.Nodes[i], probes[i] = queryNode(apiCtx, c, node)
+			status.Nodes[i].Zone = zoneOf(node, c.Outputs().Hosts)
 		})
 		group.Go(func() (err error) {
 			containers[i], err = observeContainer(groupCtx, c, node, nonce)

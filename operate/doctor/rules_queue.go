@@ -186,18 +186,18 @@ var replicaRules = []rule[*plan.Queue]{
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
 			fix := []string{e.replicaStatusCommand(q)}
-			missing := q.MissingReplicas(len(e.Status.Nodes))
-			for _, node := range e.Status.Nodes {
-				if missing > 0 && !q.HasReplicaOn(plan.NodeName(node.NodeName)) {
-					fix = append(fix, e.addReplicaCommand(q.QueueID, q.Type, node.NodeName))
-					missing--
-				}
+			members := q.Members()
+			for range q.MissingReplicas(len(e.Status.Nodes)) {
+				node := e.Status.desired().EmptiestZoneFirst(members)[0]
+				members = append(members, node)
+				fix = append(fix, e.addReplicaCommand(q.QueueID, q.Type, string(node)))
 			}
 			return monitoring.RunbookQueueUnderReplicated +
 					" The commands below add the missing replicas. Each replica takes effect once it has caught up.",
 				fix
 		},
 	},
+	crowdedZoneRule,
 	{
 		kind: "delay-queue-expires", isWarning: true,
 		check: func(_ *Status, q *plan.Queue) string {

@@ -54,6 +54,8 @@ type Status struct {
 // NodeStatus is the state of one node.
 type NodeStatus struct {
 	topology.NodeOutput
+	// Zone is the zone of the node's host, if the hosts have zones.
+	Zone string `json:"zone,omitempty"`
 
 	// State is the state of the container, such as "running", "paused", "exited" or "missing".
 	State string `json:"state"`

@@ -101,8 +101,10 @@ func (c *Cluster) Desired(scope plan.Scope, self string) plan.Desired {
 		d.Self = plan.NodeName(topology.NodeName(self))
 	}
 	for i, n := range c.Cluster.Nodes {
-		d.Nodes = append(d.Nodes,
-			plan.DesiredNode{Name: plan.NodeName(n.NodeName()), Type: n.Type, Seed: i < topology.SeedCount})
+		d.Nodes = append(d.Nodes, plan.DesiredNode{
+			Name: plan.NodeName(n.NodeName()), Type: n.Type, Seed: i < topology.SeedCount,
+			Zone: c.Cluster.Host(n.Host).Zone,
+		})
 	}
 	return d
 }

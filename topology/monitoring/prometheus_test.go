@@ -114,7 +114,7 @@ func TestEveryNodeAndLoadBalancerIsScraped(t *testing.T) {
 func TestMonitoredQueuesHaveTheirOwnJob(t *testing.T) {
 	text := PrometheusConf(testStack(t))
 	assert.Contains(t, text, "metrics_path: /metrics/detailed")
-	assert.Contains(t, text, "- ^(?:(?:orders)|(?:invoices.*))$", "nodes must be asked for only these queues")
+	assert.Contains(t, text, "- orders|invoices\n", "nodes must be asked for only these queues")
 	assert.Contains(t, text, "regex: ^(?:(?:orders)|(?:invoices.*))$",
 		"Prometheus must filter for nodes that ignore the parameter")
 	assert.NotContains(t, PrometheusConf(Stack{Name: "test"}), "/metrics/detailed",

@@ -18,17 +18,19 @@ const queueInterval = 15 * time.Second
 // are the monitored queues in s.Queues, and the queues that have a backlog alert.
 func (s Stack) watchedQueues() []string { return topology.WatchedQueues(s.Queues, s.Backlogs) }
 
-// queueScrape returns the scrape job for the individually monitored queues. RabbitMQ 4.3 and later return
-// only the matching queues. Older series return all queues, so Prometheus filters the result as well.
+// queueScrape returns the scrape job for the individually monitored queues. RabbitMQ 4.3 and later omit
+// most other queues, and Prometheus drops the rest.
 func (s Stack) queueScrape() scrapeConfig {
 	pattern := topology.QueuePattern(s.watchedQueues())
+	params := map[string][]string{"family": {"queue_coarse_metrics", "queue_consumer_count"}}
+	if filter := queueFilter(s.watchedQueues()); filter != "" {
+		params["queue"] = []string{filter}
+	}
 	return scrapeConfig{
 		Name: jobQueues, Interval: formatDuration(queueInterval),
-		Timeout: formatDuration(queueInterval - time.Second),
-		Path:    "/metrics/detailed",
-		Params: map[string][]string{
-			"family": {"queue_coarse_metrics", "queue_consumer_count"}, "queue": {pattern},
-		},
+		Timeout:  formatDuration(queueInterval - time.Second),
+		Path:     "/metrics/detailed",
+		Params:   params,
 		Targets:  staticConfigs("node", s.Nodes),
 		Relabels: []relabel{{From: []string{"queue"}, Regex: pattern, Action: "keep"}},
 	}
@@ -107,9 +109,8 @@ func queueMetricsMissingRule(s Stack) Rule {
 		Severity: Warning,
 		Summary: "Node {{ $labels.node }} is running, but is not reporting the metrics of the monitored " +
 			"queues.",
-		Description: "Alerts about these queues cannot fire. Either RabbitMQ rejects the regular expressions in " +
-			"warren:monitoring, or the node has too many queues to respond in time. The Prometheus web UI shows " +
-			"the cause under Status > Target health.",
+		Description: "Alerts about these queues cannot fire. Most likely, the node has too many queues to " +
+			"respond in time. The Prometheus web UI shows the cause under Status > Target health.",
 		Fix: []string{"pulumi config get warren:monitoring" + s.stackFlag()},
 	}
 }

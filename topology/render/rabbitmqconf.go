@@ -1,6 +1,7 @@
 package render
 
 import (
+	"net/url"
 	"slices"
 	"strings"
 
@@ -34,6 +35,10 @@ func (d rabbitmqConfData) IsRAMNode() bool { return d.node.Type == topology.RAM 
 
 // HasRAMNodes reports whether the cluster contains a RAM node.
 func (d rabbitmqConfData) HasRAMNodes() bool { return len(d.NodesOfType(topology.RAM)) > 0 }
+
+// ZoneTag returns the zone of the node's host, or "" if the stack has no zones. It is escaped, because a zone
+// can be any text, and characters such as # have a meaning in rabbitmq.conf.
+func (d rabbitmqConfData) ZoneTag() string { return url.QueryEscape(d.Host(d.node.Host).Zone) }
 
 // StreamAddress returns the address that the node advertises to stream clients, or nil if the stream plugin
 // is not enabled.

@@ -32,9 +32,9 @@ STACK_FLAG := $(if $(STACK),--stack $(STACK))
 # LOST=1, YES=1 and UPGRADE=1 correspond to flags of `warren up`. See its help for details.
 flag = $(if $(filter-out 0 false no off,$($1)),$2)
 # The images that `make test`, `make test-integration` and `make test-faults` need, respectively.
-JOURNEY_IMAGES := rabbitmq:4.3 haproxy:3.2 nettools:2
+JOURNEY_IMAGES := $(if $(WARREN_TEST_IMAGE),,rabbitmq) haproxy:3.2 nettools:2
 INTEGRATION_IMAGES := $(JOURNEY_IMAGES) rabbitmq:3.10 rabbitmq:4.0 prometheus:3.5 alertmanager:0.33 engine:newest
-ALL_IMAGES := $(INTEGRATION_IMAGES) disktools:3 clocktools:1 keepalived:2.3 celery:5.5
+ALL_IMAGES := $(INTEGRATION_IMAGES) rabbitmq:4.3 disktools:3 clocktools:1 keepalived:2.3 celery:5.5
 # The early checks read STACK_FILE, so that a problem is reported before the slow compilation. Only the warren command
 # knows which stack is selected, so STACK_FILE is empty if the selected stack may be on other machines.
 REMOTE_STACKS := $(shell grep -Els '^ *(warren:hosts|docker:host)' Pulumi.*.yaml)
@@ -64,7 +64,7 @@ prerequisites:
 .PHONY: stack-images
 stack-images:
 	@set -e; for image in $$(sed -n 's|^[^#]*: warren/\([^ ]*\).*|\1|p' '$(STACK_FILE)' 2>/dev/null); do \
-		docker image inspect "warren/$$image" >/dev/null 2>&1 || images/build "$$image"; \
+		docker image ls --quiet "warren/$$image" 2>/dev/null | grep . >/dev/null || images/build "$$image"; \
 	done
 
 .PHONY: tools

@@ -2,7 +2,8 @@
 config:
   warren:protect: false # Remove this line for a stack whose messages matter.
   # These are local tags of the official images. Without a registry, `make up` builds substitutes.
-  warren:image: warren/rabbitmq:4.3
+  # A new stack gets the newest available series, and keeps it. To upgrade, add a tag such as 4.4.
+  warren:image: warren/rabbitmq
   warren:haproxyImage: warren/haproxy:3.2
   warren:application: examples/application/app.yaml
   warren:nodes: 3

@@ -3,7 +3,7 @@
 # ports.tlsOffset is added for TLS.
 config:
   warren:protect: false # Remove this line for a stack whose messages matter.
-  warren:image: warren/rabbitmq:4.3
+  warren:image: warren/rabbitmq
   warren:haproxyImage: warren/haproxy:3.2
   warren:application: examples/application/app.yaml
   warren:nodes: 5

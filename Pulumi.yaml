@@ -23,15 +23,15 @@ config:
     default: 3
   image:
     type: string
-    description: The RabbitMQ image.
-    default: "rabbitmq:4.3.6-management"
+    description: The RabbitMQ image. If it is not set, an existing stack keeps its series.
+    default: ""
   haproxyImage:
     type: string
     description: The HAProxy image for the load balancer.
-    default: "haproxy:3.2.26"
+    default: "haproxy:3.2.31"
   series:
     type: string
-    description: The RabbitMQ series, such as "4.3". Set it if the image's tag does not include the series.
+    description: The RabbitMQ series, such as "4.4". Set it if the image's tag does not include the series.
     default: ""
   nodeTypes:
     type: object

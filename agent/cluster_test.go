@@ -16,11 +16,12 @@ import (
 	"warren/internal/observe"
 	"warren/internal/plan"
 	"warren/internal/rabbitmq"
+	"warren/internal/testimage"
 	"warren/test/testcluster"
 )
 
 // images contains one RabbitMQ image for each release series that the tests in this package run on.
-var images = []string{"warren/rabbitmq:4.3", "warren/rabbitmq:4.0", "warren/rabbitmq:3.10"}
+var images = []string{testimage.Reference(), "warren/rabbitmq:4.0", "warren/rabbitmq:3.10"}
 
 // TestAgentRunsACluster starts and stops a cluster of each RabbitMQ release series. It uses only the agent
 // to do so, without Pulumi.

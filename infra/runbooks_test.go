@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
@@ -50,17 +51,18 @@ const (
 //
 //cluster:long
 func TestRunbooks(t *testing.T) {
-	// Warren has no images for two consecutive release series. The older image is therefore the default image,
-	// patched to report version 4.2. That tests Warren's part of an upgrade, but not RabbitMQ's.
+	// Warren has no images for two consecutive release series. The older image is therefore the image under
+	// test, patched to report version 4.2. That tests Warren's part of an upgrade, but not RabbitMQ's.
 	repository := "warren-test/" + strings.ToLower(rand.Text())
+	series := testimage.Series().String()
 	t.Cleanup(func() {
 		// The test's context has already been canceled at this point.
-		output, err := exec.Command("docker", "rmi", repository+":4.2", repository+":4.3").CombinedOutput()
+		output, err := exec.Command("docker", "rmi", repository+":4.2", repository+":"+series).CombinedOutput()
 		assert.NoError(t, err, "%s", output)
 	})
-	buildImage(t, repository+":4.3", "")
+	buildImage(t, repository+":"+series, "")
 	buildImage(t, repository+":4.2",
-		`RUN sed -i 's/{vsn, *"4.3/{vsn, "4.2/' $(find /usr/lib/rabbitmq /opt -name rabbit.app)`)
+		`RUN sed -i 's/{vsn, *"`+series+`/{vsn, "4.2/' $(find /usr/lib/rabbitmq /opt -name rabbit.app)`)
 	r := &operator{t: t, repository: repository, Stack: livestack.New(t, map[string]any{
 		"warren:image": repository + ":4.2", "warren:tls": "optional",
 		"warren:bindAddress": "0.0.0.0", // The shovels of another stack must be able to connect.
@@ -115,7 +117,10 @@ func TestRunbooks(t *testing.T) {
 	r.AssertNothingLeft()
 }
 
-// upgradeSeries upgrades the cluster from 4.2 to 4.3 while it stays available, and checks that a downgrade
+// newerImage returns the stack's own tag of the image under test.
+func (r *operator) newerImage() string { return r.repository + ":" + testimage.Series().String() }
+
+// upgradeSeries upgrades the cluster from 4.2 while it stays available, and checks that a downgrade
 // is refused.
 func upgradeSeries(r *operator) {
 	c := r.connect()
@@ -126,32 +131,34 @@ func upgradeSeries(r *operator) {
 	const balancerStartTime = "docker inspect --format '{{.State.StartedAt}}' warren-prod-haproxy"
 	startTimeBefore := r.run(balancerStartTime)
 	minAcceptingNodes := livetest.TrackMinimum(r.t, countAccepting(plainPorts...))
-	r.Configure(map[string]any{"warren:image": r.repository + ":4.3"})
-	assert.Regexp(r.t, `upgrade: from version 4\.\d.* which is version 4\.3`, r.runDocumented(upCommand))
+	r.Configure(map[string]any{"warren:image": r.newerImage()})
+	assert.Regexp(r.t, `upgrade: from version 4\.\d.* which is version `+testimage.Series().String(),
+		r.runDocumented(upCommand))
 	assert.GreaterOrEqual(r.t, minAcceptingNodes(), 2, "at least two nodes must accept clients at all times")
 	assert.Equal(r.t, startTimeBefore, r.run(balancerStartTime), "the load balancer keeps running")
 	// The health check verifies that the nodes run this series.
-	assert.Equal(r.t, "4.3", r.Outputs().RabbitMQSeries)
+	assert.Equal(r.t, testimage.Series().String(), r.Outputs().RabbitMQSeries)
 
 	r.Configure(map[string]any{"warren:image": r.repository + ":4.2"})
 	r.requireRefused(upCommand, "RabbitMQ cannot be downgraded")
-	r.Configure(map[string]any{"warren:image": r.repository + ":4.3"})
+	r.Configure(map[string]any{"warren:image": r.newerImage()})
 }
 
 // upgradeMovedTag points the stack's image tag at a new image. The nodes must only switch to that image
 // with --upgrade.
 func upgradeMovedTag(r *operator) {
 	before := r.NodeIDs()
+	version := `version ` + testimage.Series().String() + `\.\d+ \(`
 	const printImageID = "docker inspect --format '{{.Image}}' warren-prod-rabbit1"
 	oldImageID := strings.TrimSpace(r.run(printImageID))
-	buildImage(r.t, r.repository+":4.3", "LABEL moved=yes")
+	buildImage(r.t, r.newerImage(), "LABEL moved=yes")
 	_, err := r.Pulumi.Refresh(r.t.Context(), optrefresh.SuppressOutputs())
 	require.NoError(r.t, err)
-	assert.Regexp(r.t, `is now version 4\.3\.\d+ \(.*The stack stays at version 4\.3\.\d+ \(`,
+	assert.Regexp(r.t, `is now `+version+`.*The stack stays at `+version,
 		r.UpExpectingNoChanges())
 
 	output := r.runDocumented(upCommand + " --upgrade")
-	assert.Regexp(r.t, `upgrade: from version 4\.3.* which is version 4\.3`, output)
+	assert.Regexp(r.t, `upgrade: from `+version+`.* which is `+version, output)
 	for _, id := range r.NodeIDs() {
 		assert.NotContains(r.t, before, id)
 	}
@@ -514,7 +521,7 @@ func (r *operator) consumeBacklog(c *cluster.Cluster) {
 func buildImage(t *testing.T, tag, lines string) {
 	t.Helper()
 	build := exec.CommandContext(t.Context(), "docker", "build", "--quiet", "--tag", tag, "-")
-	build.Stdin = strings.NewReader("FROM " + topology.LocalImage + "\n" + lines + "\n")
+	build.Stdin = strings.NewReader("FROM " + testimage.Reference() + "\n" + lines + "\n")
 	output, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", output)
 }

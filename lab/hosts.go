@@ -50,7 +50,7 @@ func newHosts() *cobra.Command {
 		&cobra.Command{
 			Use:     "load LAB IMAGE...",
 			Short:   "Copy images from this machine's Docker engine to every host of a lab",
-			Example: "  warren-lab hosts load lab warren/rabbitmq:4.3",
+			Example: "  warren-lab hosts load lab warren/rabbitmq:4.4",
 			Args:    cobra.MinimumNArgs(2),
 			RunE:    loadImages,
 		},

@@ -10,9 +10,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/internal/interrupt"
+	"warren/internal/testimage"
 )
 
 func main() {
+	// The list of benchmarks depends on the image, so this check cannot wait until a command runs.
+	cobra.CheckErr(testimage.Prepare(context.Background()))
 	ctx, stop := interrupt.Context(context.Background())
 	err := newRoot().ExecuteContext(ctx)
 	stop()

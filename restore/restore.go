@@ -68,6 +68,8 @@ func Stack(ctx context.Context, a *archive.Archive, target *Target, o Options) e
 		return err
 	}
 
+	target.stack.KeepRelease(a.RabbitMQ)
+
 	// Step 1: fill the volumes. Messages that could expire before the cluster is complete are moved to
 	// temporary holding queues, in which nothing expires.
 	if err := restoreVolumes(ctx, a, target, o); err != nil {

@@ -2,17 +2,19 @@ package tools_test
 
 import (
 	"os/exec"
+	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
-// fakeEngine imitates the docker command for an engine that has only Debian's base images. A pull fails if
-// PULL_ERROR is set. IN_MIRROR and IN_SNAPSHOT are the version of every package in the two archives.
+// fakeEngine imitates the docker command for an engine that has only Debian's base images, and the image
+// PRESENT. A pull fails if PULL_ERROR is set. IN_MIRROR and IN_SNAPSHOT are the version of every package in
+// the two archives.
 const fakeEngine = `case $* in
 pull*) [ -z "$PULL_ERROR" ] || { echo "Error response from daemon: $PULL_ERROR" >&2; exit 1; } ;;
-"image inspect --format"* | "image inspect warren/debian:"*) ;;
+"image inspect --format"* | "image inspect warren/debian:"* | "image inspect $PRESENT") ;;
 "image inspect"*) exit 1 ;;
 run*-snapshot*) echo "  Candidate: $IN_SNAPSHOT" ;;
 run*) echo "  Candidate: ${IN_MIRROR:-4.3.6-1}" ;;
@@ -69,7 +71,7 @@ func TestImageIsBuiltIfTheRegistryIsUnreachable(t *testing.T) {
 		p := newImageProject(t)
 		output, err := p.buildImage("rabbitmq:4.3", "PULL_ERROR="+message)
 		assert.NoError(t, err, output)
-		assert.Contains(t, output, "warren/rabbitmq:4.3 is built from Debian's packages instead of the official")
+		assert.Contains(t, output, "a build from Debian's packages stands in for the official rabbitmq:4.3")
 		assert.Contains(t, p.calls(), "RELEASE=forky --build-arg SERIES=4.3")
 	}
 }
@@ -112,6 +114,34 @@ func TestImageComesFromTheSnapshotIfDebianHasMovedOn(t *testing.T) {
 		output, err := p.buildImage("rabbitmq:4.3", "NO_PULL=1", "IN_MIRROR="+version, "IN_SNAPSHOT=4.3.6-1")
 		require.NoError(t, err, output)
 		assert.Contains(t, p.calls(), "RELEASE=forky-snapshot --build-arg SERIES=4.3")
+	}
+}
+
+func TestTheNewestAvailableSeriesIsProvidedUnderItsOwnTag(t *testing.T) {
+	const offline = "PULL_ERROR=dial tcp: lookup registry.example: no such host"
+	const pulled = "docker tag rabbitmq:4.4.2-management warren/rabbitmq:4.4"
+	built := func(release, series string) string {
+		return "RELEASE=" + release + " --build-arg SERIES=" + series + " --tag warren/rabbitmq:" + series
+	}
+	for name, test := range map[string]struct {
+		env  []string
+		want []string
+	}{
+		"a registry":                    {nil, []string{pulled}},
+		"a registry and an older image": {[]string{"PRESENT=warren/rabbitmq:4.3"}, []string{pulled}},
+		"the newest image":              {[]string{"PRESENT=warren/rabbitmq:4.4"}, nil},
+		"only an older image":           {[]string{offline, "PRESENT=warren/rabbitmq:4.3"}, nil},
+		"Debian has 4.3":                {[]string{offline, "IN_MIRROR=4.3.6-1"}, []string{built("forky", "4.3")}},
+		"Debian has 4.4":                {[]string{offline, "IN_MIRROR=4.4.1-1"}, []string{built("forky", "4.4")}},
+		"Debian has an unknown series": {
+			[]string{offline, "IN_MIRROR=5.0.0-1", "IN_SNAPSHOT=4.3.6-1"}, []string{built("forky-snapshot", "4.3")},
+		},
+	} {
+		p := newImageProject(t)
+		output, err := p.buildImage("rabbitmq", test.env...)
+		require.NoError(t, err, "%s: %s", name, output)
+		tags := regexp.MustCompile(`docker tag .*|RELEASE=.* --tag \S+`).FindAllString(p.calls(), -1)
+		assert.Equal(t, test.want, tags, name)
 	}
 }
 

@@ -22,7 +22,7 @@ func newMakeProject(t *testing.T) *project {
 	} {
 		p.copy(file)
 	}
-	p.write("Pulumi.dev.yaml", "config:\n  warren:image: warren/rabbitmq:4.3\n")
+	p.write("Pulumi.dev.yaml", "config:\n  warren:image: warren/rabbitmq\n")
 	for _, name := range []string{"make", "find", "chown", "tee"} {
 		p.fakeProgram(name, `exec '`+needs.Program(t, name)+`' "$@"`)
 	}
@@ -145,7 +145,7 @@ func TestImagesAreObtainedBeforeAnythingIsCompiled(t *testing.T) {
 		p.write("images/build", "#!/bin/sh\necho \"$1 requires root\"; exit 1\n")
 		output, err := p.run("make " + target)
 		require.Error(t, err, target)
-		assert.Regexp(t, `rabbitmq:\S+ requires root`, output)
+		assert.Regexp(t, `rabbitmq\S* requires root`, output)
 		assert.NotRegexp(t, "go build|go test|tools/install", p.calls(), target)
 	}
 }

@@ -1,24 +1,30 @@
 package topology
 
-import "regexp"
+import (
+	"cmp"
+	"regexp"
+	"strings"
+)
 
 // ImagePrefix is the prefix of the images that Warren builds. These images are not published in any
 // registry.
 const ImagePrefix = "warren/"
 
-// The default images, which are official images pinned to a release. OfficialImage is the RabbitMQ image.
+// The default images, which are official images pinned to a release. OfficialImage is the RabbitMQ image of a
+// new stack, and its series changes with Warren's releases.
 const (
-	OfficialImage             = "rabbitmq:4.3.6-management"
-	OfficialHAProxyImage      = "haproxy:3.2.26"
-	OfficialPrometheusImage   = "prom/prometheus:v3.5.3"
+	OfficialImage             = "rabbitmq:4.4.2-management"
+	OfficialHAProxyImage      = "haproxy:3.2.31"
+	OfficialPrometheusImage   = "prom/prometheus:v3.5.5"
 	OfficialAlertmanagerImage = "prom/alertmanager:v0.33.1"
 )
 
 // The images that Warren builds. Those named Local stand in for the official images, so that a stack that
 // uses them can also be deployed without a registry.
 const (
-	// LocalImage is the RabbitMQ image.
-	LocalImage = ImagePrefix + "rabbitmq:4.3"
+	// LocalImage is the name of the RabbitMQ images, whose tag is their series. As a stack's image, the name
+	// alone leaves the series open; see [ImageFor].
+	LocalImage = ImagePrefix + "rabbitmq"
 	// LocalHAProxyImage is the load balancer image.
 	LocalHAProxyImage = ImagePrefix + "haproxy:3.2"
 	// LocalPrometheusImage and LocalAlertmanagerImage are the monitoring images.
@@ -37,20 +43,64 @@ const (
 // OfficialEquivalent returns the official image that one of Warren's own images is a tag of if a registry is
 // reachable. It returns an empty string for any other reference.
 func OfficialEquivalent(reference string) string {
-	return map[string]string{
-		LocalImage:                    OfficialImage,
-		LocalHAProxyImage:             OfficialHAProxyImage,
-		LocalPrometheusImage:          OfficialPrometheusImage,
-		LocalAlertmanagerImage:        OfficialAlertmanagerImage,
-		ImagePrefix + "rabbitmq:3.10": "rabbitmq:3.10-management",
-		ImagePrefix + "rabbitmq:4.0":  "rabbitmq:4.0-management",
+	official := map[string]string{
+		LocalImage + ":4.4":    OfficialImage,
+		LocalImage + ":4.3":    "rabbitmq:4.3.9-management",
+		LocalHAProxyImage:      OfficialHAProxyImage,
+		LocalPrometheusImage:   OfficialPrometheusImage,
+		LocalAlertmanagerImage: OfficialAlertmanagerImage,
 	}[reference]
+	tag, isRabbitMQ := strings.CutPrefix(reference, LocalImage+":")
+	if official == "" && isRabbitMQ && seriesPattern.MatchString(tag) {
+		return officialRelease(tag)
+	}
+	return official
+}
+
+// LeavesSeriesOpen reports whether a value of warren:image leaves the choice of the series to [ImageFor].
+func LeavesSeriesOpen(image string) bool { return image == "" || image == LocalImage }
+
+// ImageFor returns the RabbitMQ image of a stack. deployed is the release that the stack runs, such as
+// "4.3.6", or its series if only that is known. It is empty for a new stack.
+//
+// If the settings name no series, a stack keeps the deployed series whatever Warren's default is, because an
+// upgrade cannot be undone.
+func ImageFor(c Config, deployed string) string {
+	if !LeavesSeriesOpen(c.Image) {
+		return c.Image
+	}
+	deployedSeries, _ := SeriesOfTag(deployed)
+	configuredSeries, _ := ParseSeries(c.Series) // Package stackconfig reports an invalid value.
+	series := cmp.Or(configuredSeries, deployedSeries, NewestSeries)
+	local := LocalImage + ":" + series.String()
+	switch {
+	case c.Image == LocalImage:
+		return local
+	case series != NewestSeries && series == deployedSeries && releasePattern.MatchString(deployed):
+		return officialRelease(deployed)
+	}
+	return OfficialEquivalent(local)
+}
+
+// officialRelease returns the official RabbitMQ image of a release, or of the newest release of a series.
+func officialRelease(version string) string { return "rabbitmq:" + version + "-management" }
+
+// NewestLocalImage returns the newest of Warren's RabbitMQ images that is present and has one of the
+// [CurrentSeries]. If there is none, it returns the image of [NewestSeries].
+func NewestLocalImage(isPresent func(reference string) bool) string {
+	for _, series := range CurrentSeries {
+		if image := LocalImage + ":" + series.String(); isPresent(image) {
+			return image
+		}
+	}
+	return LocalImage + ":" + NewestSeries.String()
 }
 
 // dockerHub matches the optional name of Docker's default registry at the start of a reference.
 const dockerHub = `^((index\.|registry-1\.)?docker\.io/)?`
 
 var (
+	releasePattern       = regexp.MustCompile(`^\d+\.\d+\.\d+$`)
 	ownImagePattern      = regexp.MustCompile(dockerHub + ImagePrefix)
 	officialImagePattern = regexp.MustCompile(dockerHub +
 		`((library/)?(rabbitmq|haproxy)|prom/(prometheus|alertmanager)|grafana/grafana)` +

@@ -44,7 +44,7 @@ func TestOutputsHaveTheExpectedKeys(t *testing.T) {
 	assert.Equal(t, "http://127.0.0.1:15672", outputs["managementUrl"])
 	assert.Equal(t, []any{"http://127.0.0.1:15672"}, outputs["managementUrls"])
 	assert.Equal(t, "http://127.0.0.1:8404/stats", outputs["statsUrl"])
-	assert.Equal(t, "4.3", outputs["rabbitmqSeries"])
+	assert.Equal(t, "4.4", outputs["rabbitmqSeries"])
 }
 
 func TestAMQPURLsEscapeCredentials(t *testing.T) {

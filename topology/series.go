@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"time"
 )
 
 // Series is a RabbitMQ release series, such as 4.3. Every difference between series that matters to Warren
@@ -17,8 +18,11 @@ type Series struct {
 // The oldest series that Warren supports, and the newest series that it has been tested with.
 var (
 	OldestSeries = Series{3, 10}
-	NewestSeries = Series{4, 3}
+	NewestSeries = Series{4, 4}
 )
+
+// CurrentSeries lists the series on which all of Warren's tests must pass, newest first.
+var CurrentSeries = []Series{NewestSeries, {4, 3}}
 
 var (
 	seriesPattern = regexp.MustCompile(`^(\d{1,3})\.(\d{1,3})$`)
@@ -58,6 +62,22 @@ func (s Series) Compare(other Series) int {
 }
 
 func (s Series) atLeast(major, minor int) bool { return s.Compare(Series{major, minor}) >= 0 }
+
+// lastDaysOfSupport has the last day of community support for each of [CurrentSeries], according to
+// https://www.rabbitmq.com/release-information.
+var lastDaysOfSupport = map[Series]time.Time{
+	{4, 3}: time.Date(2027, time.January, 31, 0, 0, 0, 0, time.UTC),
+	{4, 4}: time.Date(2027, time.July, 31, 0, 0, 0, 0, time.UTC),
+}
+
+// SupportHasEnded reports whether RabbitMQ's community support for the series has ended at a given time. It
+// is false for a series that is newer than Warren.
+func (s Series) SupportHasEnded(now time.Time) bool {
+	if lastDay, isKnown := lastDaysOfSupport[s]; isKnown {
+		return !now.Before(lastDay.AddDate(0, 0, 1))
+	}
+	return s.Compare(NewestSeries) < 0
+}
 
 // NewClustersUseKhepri reports whether a new cluster stores its metadata in Khepri. Khepri is the default
 // since 4.2, and the only store since 4.3.
@@ -190,6 +210,7 @@ var directUpgrades = map[Series][]Series{
 	{4, 1}:  {{3, 13}, {4, 0}},
 	{4, 2}:  {{3, 13}, {4, 0}, {4, 1}},
 	{4, 3}:  {{4, 2}},
+	{4, 4}:  {{4, 2}, {4, 3}},
 }
 
 // UpgradePath returns the shortest sequence of upgrades from s to target. The last element is target. The

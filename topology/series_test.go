@@ -96,6 +96,8 @@ func TestSupportsUpgradeTo(t *testing.T) {
 		{Series{4, 1}, Series{4, 3}, false},
 		{Series{4, 2}, Series{4, 3}, true},
 		{Series{4, 3}, Series{4, 4}, true},
+		{Series{4, 2}, Series{4, 4}, true},
+		{Series{4, 1}, Series{4, 4}, false},
 		{Series{4, 3}, Series{4, 5}, false},
 		{Series{4, 3}, Series{4, 2}, false},
 		{Series{4, 0}, Series{3, 13}, false},

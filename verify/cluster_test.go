@@ -14,6 +14,7 @@ import (
 
 	"warren/internal/disruption"
 	"warren/internal/parallel"
+	"warren/internal/testimage"
 	"warren/operate/cluster"
 	"warren/test/livestack"
 	"warren/test/livetest"
@@ -29,7 +30,7 @@ func TestExampleModule(t *testing.T) {
 	// This stack is never deployed. The example's cluster takes its name, so it is removed whatever happens.
 	s := livestack.New(t, nil)
 	args, err := json.Marshal(map[string]any{"Name": s.Cluster, "Settings": map[string]any{
-		"Image": topology.LocalImage, "HAProxyImage": topology.LocalHAProxyImage,
+		"Image": testimage.Reference(), "HAProxyImage": topology.LocalHAProxyImage,
 		"Ports": livestack.FreePorts(t),
 	}})
 	require.NoError(t, err)

@@ -3,8 +3,8 @@ description: A RabbitMQ cluster deployed by Warren from Pulumi YAML
 runtime: yaml
 
 config:
-  image: {default: "rabbitmq:4.3.6-management"}
-  haproxyImage: {default: "haproxy:3.2.26"}
+  image: {default: ""} # A new cluster gets Warren's default image, and keeps its series.
+  haproxyImage: {default: "haproxy:3.2.31"}
   ports: {type: object, default: {}}
 
 resources:

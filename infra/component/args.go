@@ -52,6 +52,8 @@ type ClusterArgs struct {
 
 	// parseProblems contains the problems that ParseArgs found.
 	parseProblems topology.Problems
+	// isParsed is true if the arguments come from ParseArgs, and not from Go code.
+	isParsed bool
 }
 
 // ParseArgs converts stack settings to arguments. The settings are in the form in which Pulumi stores them,
@@ -59,7 +61,7 @@ type ClusterArgs struct {
 // function reports whether a setting is stored as a secret. Invalid settings are reported later by
 // [NewCluster], together with all other problems.
 func ParseArgs(settings map[string]string, encrypted func(key string) bool) *ClusterArgs {
-	a := &ClusterArgs{}
+	a := &ClusterArgs{isParsed: true}
 	a.Settings, a.parseProblems = stackconfig.Decode(settings)
 	// secret returns the value of a setting that must be encrypted, and records a problem if it is stored in
 	// plain text or is empty. An empty remedy selects the default advice.

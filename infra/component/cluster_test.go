@@ -367,7 +367,7 @@ func TestAgentsAreGivenTheLoadBalancersWithCertificates(t *testing.T) {
 
 func TestNodesAreLabeledWithTheirSeries(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
-	assert.Equal(t, "4.3", r.OfType(pulumitest.Container)["rabbit1"].Labels()[topology.LabelSeries])
+	assert.Equal(t, "4.4", r.OfType(pulumitest.Container)["rabbit1"].Labels()[topology.LabelSeries])
 }
 
 // servingEngine returns a fake engine that runs a healthy three-node cluster.

@@ -44,6 +44,8 @@ type deployment struct {
 	getAgentBinary func(ctx context.Context, dir, machine string) (agentbinary.Binary, error)
 	testImage      preflight.ImageTester
 
+	// last is the last deployment, as recorded in the Pulumi state.
+	last preflight.LastDeployment
 	// projectDir is the absolute path of the directory that the paths in the settings are relative to.
 	projectDir string
 	// Topology describes the cluster, and app contains the application's definitions. Both are parsed from the
@@ -130,6 +132,9 @@ func (d *deployment) run(ctx *pulumi.Context) (*Cluster, error) {
 	if err := d.Live.CheckData(d.Topology); err != nil {
 		return nil, err
 	}
+	if err := d.checkSeriesIsKept(); err != nil {
+		return nil, err
+	}
 	if last := d.Live.Last; last.Deployed {
 		if err := stackconfig.CheckTLSDefault(d.args.Settings, last.TLS); err != nil {
 			return nil, err
@@ -189,7 +194,13 @@ func organizationOf(ctx *pulumi.Context) string {
 // readArgs validates the arguments and reads the files that they refer to.
 func (d *deployment) readArgs(ctx *pulumi.Context) (err error) {
 	d.args.Name = cmp.Or(d.args.Name, fmt.Sprintf("%s-%s-%s", ctx.Project(), ctx.Stack(), d.componentName))
-	d.Topology, err = d.args.resolve(time.Now())
+	d.last, err = preflight.ReadLastDeployment(ctx, d.args.Name, d.name)
+	if err != nil {
+		return err
+	}
+	args := d.args
+	args.Settings.Image = d.chooseImage(ctx)
+	d.Topology, err = args.resolve(time.Now())
 	if err != nil {
 		return err
 	}
@@ -226,22 +237,12 @@ func (d *deployment) readArgs(ctx *pulumi.Context) (err error) {
 // observe reads the cluster's current condition from the Pulumi state and the Docker engines, and pulls
 // missing images.
 func (d *deployment) observe(ctx *pulumi.Context) error {
-	cluster := d.Topology
-	last, err := preflight.ReadLastDeployment(ctx, cluster.Stack, d.name)
-	if err != nil {
-		return err
-	}
+	cluster, last := d.Topology, d.last
 	if err := release.Check(cluster.Stack, last.Version); err != nil {
 		return err
 	}
 
-	providerSetting := func(setting string) string {
-		value, _ := ctx.GetConfig("docker:" + setting)
-		if setting == "host" {
-			return cmp.Or(d.args.Engine, value)
-		}
-		return value
-	}
+	providerSetting := d.providerSettings(ctx)
 	all, err := d.connect(cluster, providerSetting)
 	if err != nil {
 		return err
@@ -270,6 +271,17 @@ func (d *deployment) observe(ctx *pulumi.Context) error {
 		return err
 	}
 	return d.Live.LocateData(ctx.Context(), d.Engines, cluster, d.engineAddress)
+}
+
+// providerSettings returns a function that looks up a setting of the Docker provider, such as "host".
+func (d *deployment) providerSettings(ctx *pulumi.Context) func(setting string) string {
+	return func(setting string) string {
+		value, _ := ctx.GetConfig("docker:" + setting)
+		if setting == "host" {
+			return cmp.Or(d.args.Engine, value)
+		}
+		return value
+	}
 }
 
 // showProgress returns a function that shows a line in Pulumi's display until the next line replaces it.

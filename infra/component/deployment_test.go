@@ -137,7 +137,7 @@ func newCluster(
 
 // passSelfTest is a replacement for the self-test that passes for every image.
 func passSelfTest(context.Context, *engine.Client, tempnode.SelfTestOptions) (topology.SelfTest, error) {
-	return topology.SelfTest{ModulesVersion: "test", RabbitMQ: "4.3.6", OTP: 27}, nil
+	return topology.SelfTest{ModulesVersion: "test", RabbitMQ: enginetest.Release, OTP: 27}, nil
 }
 
 // testAgent is a placeholder that saves the tests from building the agent.

@@ -31,7 +31,8 @@ func deployedEngine() *enginetest.Fake {
 // previousOutputs returns the outputs of the deployment that created the cluster on deployedEngine.
 func previousOutputs() map[string]any {
 	return map[string]any{
-		"stack": enginetest.Stack, "owner": "0123", "rabbitmqSeries": "4.3", "selfTest": map[string]any{},
+		"stack": enginetest.Stack, "owner": "0123", "selfTest": map[string]any{},
+		"rabbitmqSeries": topology.NewestSeries.String(),
 		"nodes": []any{
 			map[string]any{"name": "rabbit1", "nodeName": "rabbit@rabbit1"},
 			map[string]any{"name": "rabbit2", "nodeName": "rabbit@rabbit2"},

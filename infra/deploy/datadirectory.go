@@ -100,9 +100,10 @@ func (s *Stack) directoriesIn(st pulumistate.State) []nodeDirectory {
 			}
 		}
 	}
+	image := s.settings.Images(st.LastDeployment().Release())[0]
 	for _, outputs := range st.Outputs() {
 		for _, node := range outputs.List("nodes") {
-			add(node.Text("host"), node.Text("dataDirectory"), s.settings.Images()[0])
+			add(node.Text("host"), node.Text("dataDirectory"), image)
 		}
 	}
 	return directories

@@ -284,8 +284,9 @@ func (s *Stack) prepareStateAndImages(ctx context.Context) (st pulumistate.State
 	start := time.Now()
 	var imagesErr, exportErr error
 	var steps sync.WaitGroup
-	steps.Go(func() { imagesErr = s.EnsureImages(ctx) })
-	steps.Go(func() { st, exportErr = s.ExportState(ctx) })
+	export := sync.OnceValues(func() (pulumistate.State, error) { return s.ExportState(ctx) })
+	steps.Go(func() { imagesErr = s.ensureStackImages(ctx, export) })
+	steps.Go(func() { st, exportErr = export() })
 	steps.Go(func() { s.deployed = s.readDeployedSettings(ctx) })
 	findErr := s.findStack(ctx)
 	steps.Wait()

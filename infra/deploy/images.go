@@ -13,6 +13,7 @@ import (
 
 	"warren/images"
 	"warren/infra/preflight"
+	"warren/infra/pulumistate"
 	"warren/infra/stackfile"
 	"warren/internal/engine"
 	"warren/internal/parallel"
@@ -24,13 +25,35 @@ import (
 // own images. The images on this machine's engine are then copied to the stack's hosts, which may not have
 // access to a registry.
 func (s *Stack) EnsureImages(ctx context.Context) error {
+	return s.ensureStackImages(ctx, func() (pulumistate.State, error) {
+		if err := s.CopyFiles(); err != nil {
+			return nil, err
+		}
+		return s.ExportState(ctx)
+	})
+}
+
+// ensureStackImages implements [Stack.EnsureImages]. It only calls export if the images depend on the state.
+func (s *Stack) ensureStackImages(ctx context.Context, export func() (pulumistate.State, error)) error {
 	if s.hasImages {
 		return nil
 	}
 	if err := s.checkStackFileExists(); err != nil {
 		return err
 	}
-	if err := s.ensureImages(ctx, s.settings.Images()...); err != nil {
+	image, deployed := s.settings.Get("image"), ""
+	if image == topology.LocalImage || image == "" && s.settings.Get("hosts") != "" {
+		// A stack without a readable state gets the images of a new stack. That cannot upgrade it, because the
+		// Pulumi program chooses the image that the nodes run.
+		if st, err := export(); err == nil {
+			deployed = st.LastDeployment().Release()
+		}
+	}
+	images := s.settings.Images(deployed)
+	if image == topology.LocalImage && deployed == "" && s.settings.Get("series") == "" {
+		images[0] = image // images/build finds out which series is available.
+	}
+	if err := s.ensureImages(ctx, images...); err != nil {
 		return err
 	}
 	s.hasImages = true
@@ -73,6 +96,9 @@ func (s *Stack) ensureImages(ctx context.Context, images ...string) error {
 			}
 			return fmt.Errorf("getting the images: %w", err)
 		}
+	}
+	if i := slices.Index(images, topology.LocalImage); i >= 0 {
+		images[i] = preflight.NewestLocalImage(ctx, engine.Group{docker})
 	}
 	return s.copyImages(ctx, docker, images)
 }

@@ -50,6 +50,35 @@ func TestImagesOfAStack(t *testing.T) {
 	}
 }
 
+func TestTheSeriesOfALocalImageComesFromTheState(t *testing.T) {
+	const deployed = `{"version": 3, "deployment": {"resources": [{
+		"urn": "urn:pulumi:dev::warren::warren:index:Cluster::dev", "type": "warren:index:Cluster",
+		"outputs": {"rabbitmqSeries": "4.3", "nodes": [{"name": "rabbit1", "nodeName": "rabbit@rabbit1"}]}}]}}`
+	for state, want := range map[string]string{emptyState: "rabbitmq", deployed: "rabbitmq:4.3"} {
+		p := newProject(t, state)
+		p.Write("Pulumi.dev.yaml", "config: {warren:image: warren/rabbitmq}")
+		assert.Equal(t, []string{want}, p.builtImages())
+	}
+}
+
+func TestARestoreKeepsTheReleaseOfItsArchive(t *testing.T) {
+	for file, want := range map[string][]string{
+		"config: {}": {"warren:image=rabbitmq:4.3.6-management"},
+		"config: {warren:image: warren/rabbitmq}":   {"warren:image=warren/rabbitmq:4.3"},
+		"config: {warren:image: 'rabbitmq:4.3.9'}":  nil,
+		"config: {warren:image: {secure: 'v1:ab'}}": nil,
+	} {
+		p := newProject(t, emptyState)
+		p.Write("Pulumi.dev.yaml", file)
+		s, _ := p.open("dev")
+		s.KeepRelease("4.3.6")
+		assert.ElementsMatch(t, want, s.opts.Config, file)
+		for _, setting := range want {
+			assert.Equal(t, setting, "warren:image="+s.Settings().Get("image"))
+		}
+	}
+}
+
 func TestImagesIncludeTheMonitoringImages(t *testing.T) {
 	// monitored lists the images of a stack with monitoring. The first two are needed by every stack.
 	monitored := []string{
@@ -74,7 +103,7 @@ func TestImagesIncludeTheMonitoringImages(t *testing.T) {
 			p := newProject(t, emptyState)
 			p.Write("Pulumi.dev.yaml", tc.file)
 			s, _ := p.openWith("dev", Options{Config: tc.flags})
-			assert.Equal(t, tc.want, s.settings.Images())
+			assert.Equal(t, tc.want, s.settings.Images(""))
 		})
 	}
 }

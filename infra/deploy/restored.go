@@ -7,10 +7,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"warren/infra/pulumistate"
 	"warren/topology"
+	"warren/topology/stackconfig"
 )
 
 // RestoreRecordFile returns the path of the file that exists while a restore of the stack is unfinished.
@@ -27,6 +29,18 @@ func (s *Stack) CheckRestored() error {
 	}
 	return fmt.Errorf("a restore of stack %s is not finished: run `warren restore` again with the same "+
 		"archive. To abandon the restore, remove %s", s.name, s.RestoreRecordFile())
+}
+
+// KeepRelease makes a stack whose settings name no series use the image of a release, such as "4.3.6". A
+// restore needs this because it starts with a state that records no deployment.
+func (s *Stack) KeepRelease(release string) {
+	if !topology.LeavesSeriesOpen(s.settings.Get("image")) || s.settings.IsImageEncrypted {
+		return
+	}
+	const key = stackconfig.Namespace + "image"
+	image := s.settings.Images(release)[0]
+	s.settings.Values[key] = image
+	s.opts.Config = append(slices.Clip(s.opts.Config), key+"="+image)
 }
 
 // UpRestored deploys the cluster on the volumes that a restore has filled, without asking for confirmation.

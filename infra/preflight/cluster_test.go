@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/engine"
+	"warren/internal/testimage"
 	lab "warren/lab/hosts"
 	"warren/test/livestack"
 	"warren/topology"
@@ -30,13 +31,13 @@ func TestPortsBetweenHosts(t *testing.T) {
 	l, err := lab.Up(t.Context(), "ports", netip.Prefix{}, 3)
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, l.Down(context.WithoutCancel(t.Context()))) })
-	require.NoError(t, l.Load(t.Context(), topology.LocalImage))
+	require.NoError(t, l.Load(t.Context(), testimage.Reference()))
 	var hosts []topology.Host
 	for _, h := range l.Hosts {
 		hosts = append(hosts, topology.Host{Name: h.Name, Engine: h.Engine, Address: h.Address.String()})
 	}
 	cluster, err := stackconfig.New("ports",
-		topology.Config{Hosts: hosts, Image: topology.LocalImage, TLS: topology.TLSOff})
+		topology.Config{Hosts: hosts, Image: testimage.Reference(), TLS: topology.TLSOff})
 	require.NoError(t, err)
 	engines, err := engine.ConnectAll(cluster, func(string) string { return "" })
 	require.NoError(t, err)

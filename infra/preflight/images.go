@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/client"
 
 	"warren/internal/engine"
@@ -67,18 +68,33 @@ func pullOnHost(
 	return problems
 }
 
+// NewestLocalImage returns the newest of Warren's RabbitMQ images that the engines have; see
+// [topology.NewestLocalImage]. An engine that does not respond is ignored.
+func NewestLocalImage(ctx context.Context, docker engine.Group) string {
+	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
+	defer cancel()
+	return topology.NewestLocalImage(func(image string) bool {
+		isMissing, _ := parallel.Map(docker, func(host *engine.Client) (bool, error) {
+			_, err := host.ImageInspect(ctx, image)
+			return cerrdefs.IsNotFound(err), nil
+		})
+		return !slices.Contains(isMissing, true)
+	})
+}
+
 // localImageAdvice returns a line that names the substitute for one of the default images, and an empty
 // string for any other image.
 func localImageAdvice(image configuredImage) string {
-	for _, local := range []string{
-		topology.LocalImage, topology.LocalHAProxyImage,
-		topology.LocalPrometheusImage, topology.LocalAlertmanagerImage,
-	} {
-		if topology.OfficialEquivalent(local) == image.reference {
-			return fmt.Sprintf("\n    For a new stack without a registry, set %s to %s", image.setting, local)
-		}
+	local, isDefault := map[string]string{
+		topology.OfficialImage:             topology.LocalImage,
+		topology.OfficialHAProxyImage:      topology.LocalHAProxyImage,
+		topology.OfficialPrometheusImage:   topology.LocalPrometheusImage,
+		topology.OfficialAlertmanagerImage: topology.LocalAlertmanagerImage,
+	}[image.reference]
+	if !isDefault {
+		return ""
 	}
-	return ""
+	return fmt.Sprintf("\n    For a new stack without a registry, set %s to %s", image.setting, local)
 }
 
 // tagOfficialImage provides one of Warren's own images in the way that images/build tries first: it pulls

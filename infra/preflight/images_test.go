@@ -33,11 +33,12 @@ func TestMissingImagesArePulled(t *testing.T) {
 }
 
 func TestALocalImageIsATagOfTheOfficialImage(t *testing.T) {
+	const local = "warren/rabbitmq:4.4"
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Image: topology.LocalImage})
 	require.NoError(t, err)
 	var tags []string
 	docker := &enginetest.Fake{
-		MissingImages: map[string]error{topology.LocalImage: nil, topology.OfficialImage: errors.New("dial tcp")},
+		MissingImages: map[string]error{local: nil, topology.OfficialImage: errors.New("dial tcp")},
 		Handlers: map[string]http.HandlerFunc{
 			"POST /images/" + topology.OfficialImage + "/tag": func(_ http.ResponseWriter, r *http.Request) {
 				tags = append(tags, r.FormValue("repo")+":"+r.FormValue("tag"))
@@ -52,7 +53,7 @@ func TestALocalImageIsATagOfTheOfficialImage(t *testing.T) {
 	docker.MissingImages[topology.OfficialImage] = nil
 	require.NoError(t, PullImages(t.Context(), docker.Group(), cluster, func(string) {}))
 	assert.NotContains(t, docker.MissingImages, topology.OfficialImage)
-	assert.Equal(t, []string{"docker.io/" + topology.LocalImage}, tags)
+	assert.Equal(t, []string{"docker.io/" + local}, tags)
 }
 
 func TestAStackWithTheDefaultImagesIsToldWhatToSetWithoutARegistry(t *testing.T) {

@@ -344,6 +344,18 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 	return last
 }
 
+// Release returns the RabbitMQ release that was deployed, such as "4.3.6", or its series if the image was not
+// tested. It is empty for a new stack.
+func (l LastDeployment) Release() string {
+	switch {
+	case !l.Deployed:
+		return ""
+	case strings.HasPrefix(l.SelfTest.RabbitMQ, l.Series+"."):
+		return l.SelfTest.RabbitMQ
+	}
+	return l.Series
+}
+
 // RemovedHosts returns the hosts of the last deployment that are no longer in the cluster.
 func (l LastDeployment) RemovedHosts(cluster *topology.Cluster) []topology.Host {
 	if !l.Deployed {

@@ -165,7 +165,7 @@ func TestPreflightRefusesWhatThePlannerRefuses(t *testing.T) {
 		// label is set to value on the container of rabbit2, to describe how that node was deployed.
 		label, value, wantErr string
 	}{
-		"a downgrade": {topology.LabelSeries, "4.4", "4.4"},
+		"a downgrade": {topology.LabelSeries, "9.0", "9.0"},
 		"another Erlang cookie": {topology.LabelCookie,
 			topology.Secrets{ErlangCookie: "ANOTHER"}.CookieFingerprint(enginetest.Stack), "Erlang cookie"},
 		// The error names the series to upgrade to first.

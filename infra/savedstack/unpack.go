@@ -54,6 +54,8 @@ type UnpackPlan struct {
 	// even for a signed archive, because every administrator of the cluster can sign an archive.
 	runsCommands bool
 
+	// release is the RabbitMQ release that the saved stack ran.
+	release string
 	// contents maps each name in Files to the content that will be written.
 	contents map[string][]byte
 }
@@ -71,7 +73,11 @@ func PlanUnpack(
 		return nil, errors.New("the archive contains no stack, only definitions and messages: deploy a cluster, " +
 			"and restore its queues with --queue")
 	}
-	files, err := projectFiles(stack, saved)
+	st, err := pulumistate.Parse(saved[StateFile])
+	if err != nil {
+		return nil, fmt.Errorf("the archive is refused: its Pulumi state is invalid: %w", err)
+	}
+	files, err := projectFiles(stack, saved, st)
 	if err != nil {
 		return nil, fmt.Errorf("the archive is refused: %w", err)
 	}
@@ -80,7 +86,7 @@ func PlanUnpack(
 		return nil, fmt.Errorf("the archive's %s is invalid: %q", projectFile, err.Error())
 	}
 
-	u := &UnpackPlan{contents: map[string][]byte{}}
+	u := &UnpackPlan{contents: map[string][]byte{}, release: st.LastDeployment().Release()}
 	effectiveProject := archivedProject
 	u.Root, err = project.Find(dir)
 	inProject := err == nil
@@ -142,7 +148,7 @@ func isRestorable(name, stack string) bool {
 
 // projectFiles returns the saved project files, keyed by their paths in the project. It returns an error if
 // the archive contains an unexpected file.
-func projectFiles(stack string, saved map[string][]byte) (map[string][]byte, error) {
+func projectFiles(stack string, saved map[string][]byte, st pulumistate.State) (map[string][]byte, error) {
 	files := map[string][]byte{}
 	for _, entry := range slices.Sorted(maps.Keys(saved)) {
 		name, inProject := strings.CutPrefix(entry, savedProjectDir)
@@ -159,10 +165,6 @@ func projectFiles(stack string, saved map[string][]byte) (map[string][]byte, err
 		if len(files[name]) == 0 || len(files[name]) > maxSettingsSize {
 			return nil, fmt.Errorf("its %s is missing or too large", name)
 		}
-	}
-	st, err := pulumistate.Parse(saved[StateFile])
-	if err != nil {
-		return nil, fmt.Errorf("its Pulumi state is invalid: %w", err)
 	}
 	usedFiles := append(st.DefinitionsFiles(), ruleFilesIn(files[project.StackFile(stack)])...)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
@@ -319,7 +321,7 @@ func (u *UnpackPlan) reviewStack(
 	if err != nil {
 		return fmt.Errorf("%s is invalid: %q", stackFile, err.Error())
 	}
-	u.Images = s.Images()
+	u.Images = s.Images(u.release)
 	u.Hosts, err = s.Hosts()
 	if err != nil {
 		return fmt.Errorf("%s is invalid: %w", stackFile, err)

@@ -139,7 +139,7 @@ func (c Choices) Render(ctx context.Context, dir, stack string) (map[string][]by
 	values := map[string]any{
 		"Project":      name,
 		"Backend":      project.WithoutCredentials(backend),
-		"Image":        cluster.Image,
+		"Image":        cmp.Or(c.Image, cluster.Image),
 		"HAProxyImage": cluster.HAProxyImage,
 		"Nodes":        len(cluster.Nodes),
 		"Hosts":        cluster.Hosts,
@@ -149,7 +149,7 @@ func (c Choices) Render(ctx context.Context, dir, stack string) (map[string][]by
 	}
 	// Someone who uses Warren's own RabbitMQ image may not have access to a registry, so use Warren's
 	// monitoring images too. The template then gets a YAML object instead of a boolean.
-	if c.Monitoring && strings.HasPrefix(cluster.Image, topology.ImagePrefix) {
+	if c.Monitoring && slices.ContainsFunc(cluster.Images(), topology.IsOwnImage) {
 		values["Monitoring"] = fmt.Sprintf("{prometheusImage: %q, alertmanagerImage: %q}",
 			topology.LocalPrometheusImage, topology.LocalAlertmanagerImage)
 	}

@@ -31,6 +31,8 @@ type Settings struct {
 	// EngineMayBeSetElsewhere reports whether docker:host may be set although it is not in values. That is the
 	// case if it is encrypted, or is set in a Pulumi environment or in Pulumi.yaml.
 	EngineMayBeSetElsewhere bool
+	// IsImageEncrypted reports whether warren:image is set, but is missing from Values because it is encrypted.
+	IsImageEncrypted bool
 }
 
 // EngineKey is the setting that contains the address of the Docker engine.
@@ -56,6 +58,7 @@ func Read(root, stack string, overrides []string) (Settings, error) {
 	}
 	for key, value := range file.Config {
 		if value.Secure() {
+			s.IsImageEncrypted = s.IsImageEncrypted || key.Name() == "image"
 			continue
 		}
 		s.Values[key.String()], err = value.Value(config.NopDecrypter)
@@ -131,14 +134,16 @@ func (s Settings) Hosts() (hosts []topology.Host, err error) {
 	return hosts, nil
 }
 
-// Images returns all images that the stack needs.
-func (s Settings) Images() []string {
+// Images returns all images that the stack needs, beginning with that of RabbitMQ. deployed is the release
+// that the stack runs; see [topology.ImageFor].
+func (s Settings) Images(deployed string) []string {
 	c := topology.Config{
-		Image: s.Get("image"), HAProxyImage: s.Get("haproxyImage"), VirtualAddress: s.Get("virtualAddress"),
+		Image: s.Get("image"), Series: s.Get("series"),
+		HAProxyImage: s.Get("haproxyImage"), VirtualAddress: s.Get("virtualAddress"),
 	}
 	m := &c.Monitoring
 	_ = json.Unmarshal([]byte(s.Get("monitoring")), m) // The Pulumi program reports an invalid value.
-	c.Image = cmp.Or(c.Image, topology.OfficialImage)
+	c.Image = topology.ImageFor(c, deployed)
 	c.HAProxyImage = cmp.Or(c.HAProxyImage, topology.OfficialHAProxyImage)
 	m.PrometheusImage = cmp.Or(m.PrometheusImage, topology.OfficialPrometheusImage)
 	m.AlertmanagerImage = cmp.Or(m.AlertmanagerImage, topology.OfficialAlertmanagerImage)

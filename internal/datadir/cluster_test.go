@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/engine"
+	"warren/internal/testimage"
 	"warren/topology"
 )
 
@@ -27,7 +28,7 @@ import (
 func TestAnInterruptedMoveLosesNothing(t *testing.T) {
 	docker, err := engine.Connect(topology.Host{})
 	require.NoError(t, err)
-	h := Host{Docker: docker, Image: topology.LocalImage, Owner: "OWNER"}
+	h := Host{Docker: docker, Image: testimage.Reference(), Owner: "OWNER"}
 	volume := "warren-test-" + strings.ToLower(rand.Text())
 	_, err = docker.VolumeCreate(t.Context(), client.VolumeCreateOptions{Name: volume})
 	require.NoError(t, err)

@@ -15,6 +15,7 @@ import (
 
 	"warren/internal/engine"
 	"warren/internal/parallel"
+	"warren/internal/testimage"
 	"warren/topology"
 )
 
@@ -26,7 +27,7 @@ func newStack(t *testing.T) (newLock func() *Lock) {
 	require.NoError(t, err)
 	stack := "e2e-" + rand.Text()
 	id, err := docker.Create(t.Context(), &container.Config{
-		Image:  topology.LocalImage,
+		Image:  testimage.Reference(),
 		Labels: map[string]string{topology.LabelStack: stack, topology.LabelRole: topology.RoleNode},
 	}, nil)
 	require.NoError(t, err)
@@ -81,7 +82,7 @@ func TestTheLockOnARealEngine(t *testing.T) {
 		},
 		"frozen": func(t *testing.T, e *engineLock) { require.NoError(t, e.acquire(t.Context())) },
 		"killed before it started the container": func(t *testing.T, e *engineLock) {
-			_, err := e.create(t.Context(), topology.LocalImage)
+			_, err := e.create(t.Context(), testimage.Reference())
 			require.NoError(t, err)
 		},
 	}

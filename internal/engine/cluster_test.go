@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/testimage"
 	"warren/topology"
 	"warren/topology/certificate"
 	"warren/topology/stackconfig"
@@ -34,7 +35,7 @@ import (
 func TestProbesOfTheEngine(t *testing.T) {
 	docker, err := Connect(topology.Host{})
 	require.NoError(t, err)
-	cluster, err := stackconfig.New("dev", topology.Config{Image: topology.LocalImage})
+	cluster, err := stackconfig.New("dev", topology.Config{Image: testimage.Reference()})
 	require.NoError(t, err)
 	before, err := docker.Containers(t.Context(), nil)
 	require.NoError(t, err)
@@ -177,7 +178,7 @@ func TestThePortProbeStartsASmallErlangVM(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	const printLimit = `io:format("~b ports", [erlang:system_info(port_limit)]), halt().`
-	result, err := c.Probe(t.Context(), topology.LocalImage,
+	result, err := c.Probe(t.Context(), testimage.Reference(),
 		[]string{"bash", "-c", listenScript, "bash", printLimit, "1"})
 	require.NoError(t, err)
 	assert.Contains(t, result.Output(), "1024 ports")

@@ -15,6 +15,7 @@ import (
 	"warren/infra/deploy"
 	"warren/internal/engine"
 	"warren/internal/project"
+	"warren/internal/testimage"
 	"warren/topology"
 )
 
@@ -74,6 +75,7 @@ func installationSettings(root string, hosts []topology.Host) ([]byte, error) {
 		return nil, fmt.Errorf("reading %s: %w", project.StackFile(scratchName), err)
 	}
 	config := file["config"]
+	config["warren:image"] = testimage.Reference()
 	config["warren:application"] = definitionsFile
 	config["warren:memoryLimit"] = "2GiB" // The commands benchmark needs this at its large size.
 	if len(hosts) > 0 {

@@ -9,6 +9,7 @@ import (
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 
+	"warren/internal/testimage"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/checker"
@@ -29,6 +30,7 @@ func queueTypes() Benchmark {
 	stream := queueType{name: "stream", workload: topology.StreamQueue}
 	classic := queueType{name: "classic", workload: topology.ClassicQueue}
 	mirrored := queueType{name: "classic, mirrored", workload: topology.ClassicQueue, mirrored: true}
+	series := testimage.Series().String()
 	return Benchmark{
 		Name: "queue-types",
 		Description: "For each queue type: the confirm rate of one producer, the longest time without a confirm " +
@@ -36,12 +38,12 @@ func queueTypes() Benchmark {
 			"its disk.",
 		Metrics: []Metric{loadMetrics[0], loadMetrics[1], killOutage, lostMessages, diskLossPercent},
 		Variants: []Variant{
-			queueTypesVariant("4.3", topology.LocalImage, quorum, stream, classic),
+			queueTypesVariant(series, testimage.Reference(), quorum, stream, classic),
 			queueTypesVariant("3.10", topology.ImagePrefix+"rabbitmq:3.10", quorum, stream, classic, mirrored),
 		},
 		Targets: []Target{
-			{Row: "quorum, 4.3", Metric: diskLossPercent.Name},
-			{Row: "stream, 4.3", Metric: diskLossPercent.Name},
+			{Row: "quorum, " + series, Metric: diskLossPercent.Name},
+			{Row: "stream, " + series, Metric: diskLossPercent.Name},
 		},
 		Repetitions: 1,
 	}

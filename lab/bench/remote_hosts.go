@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"warren/internal/testimage"
 	"warren/lab/hosts"
 	"warren/topology"
 )
@@ -99,7 +100,7 @@ func measureRemoteHosts(ctx context.Context, b *Bench) error {
 
 // installOnHosts returns an installation whose stack runs on the hosts of a lab, and reaches them over SSH.
 func installOnHosts(ctx context.Context, lab *hosts.Lab) (installation, error) {
-	if err := lab.Load(ctx, topology.LocalImage, topology.LocalHAProxyImage); err != nil {
+	if err := lab.Load(ctx, testimage.Reference(), topology.LocalHAProxyImage); err != nil {
 		return installation{}, err
 	}
 	var list []topology.Host

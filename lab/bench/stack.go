@@ -11,9 +11,12 @@ import (
 	"strings"
 	"time"
 
+	cerrdefs "github.com/containerd/errdefs"
+
 	"warren/infra/deploy"
 	"warren/internal/parallel"
 	"warren/internal/project"
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
@@ -65,10 +68,35 @@ func (b *Bench) clusterUnderTest(ctx context.Context) (*cluster.Cluster, error) 
 
 func (b *Bench) prepareTestedCluster(ctx context.Context) error {
 	c := b.testedCluster
+	if err := checkRunsChosenImage(ctx, c); err != nil {
+		return err
+	}
 	if err := deleteBenchmarkQueues(ctx, c); err != nil {
 		return err
 	}
 	return waitRecovered(ctx, c)
+}
+
+// checkRunsChosenImage returns an error if the user has chosen an image that the cluster does not run,
+// because one report would then mix the results of two images.
+func checkRunsChosenImage(ctx context.Context, c *cluster.Cluster) error {
+	if !testimage.IsChosen() {
+		return nil
+	}
+	name := c.Outputs().Nodes[0].Container
+	node, err := c.Inspect(ctx, name)
+	if err != nil {
+		return err
+	}
+	chosen, err := c.DockerOf(name).ImageInspect(ctx, testimage.Reference())
+	if err != nil && !cerrdefs.IsNotFound(err) {
+		return err
+	}
+	if chosen.ID != node.Image {
+		return fmt.Errorf("%s is %s, but stack %s runs another image: measure a stack whose warren:image is %[2]s",
+			testimage.Variable, testimage.Reference(), c.Stack())
+	}
+	return nil
 }
 
 func (b *Bench) closeTestedCluster() {
@@ -243,7 +271,9 @@ func (s *scratchStack) runSteps(
 		return err
 	}
 	defer log.Close()
-	d, err := deploy.Open(ctx, s.root, scratchName, deploy.Options{Config: s.config(), Stdout: log, Stderr: log})
+	// If a setting occurs twice, its last value is used.
+	config := append([]string{"warren:image=" + testimage.Reference()}, s.config()...)
+	d, err := deploy.Open(ctx, s.root, scratchName, deploy.Options{Config: config, Stdout: log, Stderr: log})
 	if err != nil {
 		return err
 	}

@@ -125,7 +125,7 @@ func TestConfig(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, `config:
   warren:protect: false
-  warren:image: warren/rabbitmq:4.3
+  warren:image: warren/rabbitmq
   warren:haproxyImage: warren/haproxy:3.2
   warren:application: examples/application/app.yaml
   warren:tls: "off" # The simulated network does not leave this machine.

@@ -22,6 +22,7 @@ import (
 
 	"warren/internal/engine"
 	"warren/internal/rabbitmq"
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -29,9 +30,9 @@ import (
 // TestTransfers runs the package's Erlang module, warren_transfer.erl, on several RabbitMQ release series,
 // because the internal functions that it calls differ between them.
 func TestTransfers(t *testing.T) {
-	for _, series := range []string{"3.10", "4.0", "4.3"} {
+	for _, series := range []string{"3.10", "4.0", testimage.Series().String()} {
 		t.Run(series, func(t *testing.T) {
-			n := startNode(t, "warren/rabbitmq:"+series)
+			n := startNode(t, testimage.Of(series))
 			t.Run("commands start at the same time", func(t *testing.T) { testConcurrentStarts(n.forTest(t)) })
 			for _, queueType := range []string{topology.ClassicQueue, topology.QuorumQueue} {
 				for name, test := range map[string]func(*testNode, string){

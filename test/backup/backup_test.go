@@ -27,6 +27,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/engine"
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/restore"
@@ -60,7 +61,7 @@ func newBackupFixture(t *testing.T, nodes int, initFlags ...string) *backupFixtu
 // deployBackupFixture is newBackupFixture for an existing user.
 func deployBackupFixture(t *testing.T, u *usertest.User, nodes int, initFlags ...string) *backupFixture {
 	s := &backupFixture{User: u, archiveDir: t.TempDir(), parent: t}
-	s.Run(slices.Concat([]string{"warren", "init", s.Stack, "--image", topology.LocalImage, "--haproxy-image",
+	s.Run(slices.Concat([]string{"warren", "init", s.Stack, "--image", testimage.Reference(), "--haproxy-image",
 		topology.LocalHAProxyImage}, initFlags)...)
 	s.Edit(s.stackFile(), "  warren:protect: true", "  warren:protect: false")
 	if len(initFlags) == 0 { // Simulated hosts do not share ports with this machine.
@@ -471,8 +472,8 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		// an image that is older than the archive's data.
 		require.True(s.T,
 			s.killWhen(afterOutput("Wrote", time.Millisecond), s.archiveCommand("restore", "first")...))
-		s.Edit(s.stackFile(), topology.LocalImage, "warren/rabbitmq:4.0")
-		s.MustFail("was written by RabbitMQ 4.3", s.archiveCommand("restore", "first")...)
+		s.Edit(s.stackFile(), testimage.Reference(), "warren/rabbitmq:4.0")
+		s.MustFail("was written by RabbitMQ "+testimage.Series().String(), s.archiveCommand("restore", "first")...)
 		volumes, err := s.Docker.Volumes(s.T.Context(), engine.OfStack(s.Stack))
 		require.NoError(s.T, err)
 		assert.Empty(s.T, volumes)

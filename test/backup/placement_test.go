@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/testimage"
 	"warren/lab/hosts"
 	"warren/test/labtest"
 	"warren/test/usertest"
@@ -27,7 +28,7 @@ type placementLab struct {
 
 func newPlacementLab(t *testing.T, name string, machines int) placementLab {
 	lab := labtest.Start(t, name, machines)
-	require.NoError(t, lab.Load(t.Context(), topology.LocalImage, topology.LocalHAProxyImage))
+	require.NoError(t, lab.Load(t.Context(), testimage.Reference(), topology.LocalHAProxyImage))
 	return placementLab{lab, t}
 }
 
@@ -118,7 +119,7 @@ func TestEditsOfTheHostsKeepTheData(t *testing.T) {
 	placeOn := lab.placeOn
 	threeHosts := placeOn("h1 h2 h3", 1, 2, 3)
 	s := &backupFixture{User: usertest.New(t), parent: t}
-	s.Run("warren", "init", s.Stack, "--tls", "off", "--image", topology.LocalImage, "--haproxy-image",
+	s.Run("warren", "init", s.Stack, "--tls", "off", "--image", testimage.Reference(), "--haproxy-image",
 		topology.LocalHAProxyImage)
 	s.Edit(s.stackFile(), s.setting("warren:bindAddress"), threeHosts)
 	s.Run("warren", "up")

@@ -21,6 +21,7 @@ import (
 
 	. "warren/clients"
 	"warren/internal/engine"
+	"warren/internal/testimage"
 )
 
 var (
@@ -36,7 +37,7 @@ func startStockBroker(t *testing.T, e *testEngine, series string) (id, uri strin
 	port := network.MustParsePort("5672/tcp")
 	id, err := e.client.RunDetached(ctx,
 		&container.Config{
-			Image: "warren/rabbitmq:" + series, Hostname: "stock", ExposedPorts: network.PortSet{port: {}},
+			Image: testimage.Of(series), Hostname: "stock", ExposedPorts: network.PortSet{port: {}},
 		},
 		&container.HostConfig{PortBindings: network.PortMap{port: {{HostIP: netip.MustParseAddr("127.0.0.1")}}}},
 		engine.File{Path: "/etc/rabbitmq/rabbitmq.conf", Content: "loopback_users = none\n"},
@@ -55,7 +56,7 @@ func startStockBroker(t *testing.T, e *testEngine, series string) (id, uri strin
 //
 //cluster:long
 func TestFailingHandlersOnStockBrokers(t *testing.T) {
-	for _, series := range []string{"4.3", "4.0", "3.10"} {
+	for _, series := range []string{testimage.Series().String(), "4.0", "3.10"} {
 		t.Run(series, func(t *testing.T) { failOnAStockBroker(t, series) })
 	}
 }

@@ -24,6 +24,7 @@ import (
 
 	. "warren/clients"
 	"warren/internal/engine"
+	"warren/internal/testimage"
 )
 
 // testCA is a certificate authority for tests.
@@ -101,7 +102,7 @@ loopback_users = none
 		return engine.File{Path: "/etc/rabbitmq/" + containerID, Content: string(content)}
 	}
 	id, err := e.client.RunDetached(ctx,
-		&container.Config{Image: "warren/rabbitmq:4.3", Hostname: "tls", ExposedPorts: network.PortSet{port: {}}},
+		&container.Config{Image: testimage.Reference(), Hostname: "tls", ExposedPorts: network.PortSet{port: {}}},
 		&container.HostConfig{PortBindings: network.PortMap{port: {{HostIP: netip.MustParseAddr("127.0.0.1")}}}},
 		file("rabbitmq.conf", []byte(configuration)),
 		file("enabled_plugins", []byte("[rabbitmq_auth_mechanism_ssl].")),

@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/engine"
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/test/livestack"
 	"warren/topology"
@@ -168,7 +169,7 @@ func newStack(t *testing.T) *stack {
 	t.Helper()
 	s := &stack{Workstation: livestack.NewWorkstation(t), name: livestack.NewName()}
 	livestack.CleanUp(t, func() { assert.NoError(t, s.removeFromEngine()) })
-	s.mustRun(t, "init", s.name, "--image", topology.LocalImage,
+	s.mustRun(t, "init", s.name, "--image", testimage.Reference(),
 		"--haproxy-image", topology.LocalHAProxyImage)
 
 	ports, err := json.Marshal(livestack.FreePorts(t))

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/clients"
+	"warren/internal/testimage"
 	"warren/operate/cluster"
 	"warren/test/livestack"
 	"warren/test/livetest"
@@ -41,7 +42,7 @@ func TestRollingRestart(t *testing.T) {
 //
 //cluster:long
 func TestOperationsOnRabbitMQ43(t *testing.T) {
-	runOperations(t, topology.LocalImage, testReplace, testScale)
+	runOperations(t, testimage.Reference(), testReplace, testScale)
 }
 
 //cluster:long
@@ -144,7 +145,8 @@ func selfSignedCertificate(t *testing.T) string {
 //cluster:long
 func TestUpgrade(t *testing.T) {
 	s := livestack.New(t, map[string]any{
-		"warren:image": imageWithoutFlags(t), "warren:series": "4.3", "warren:monitoring": true,
+		"warren:image": imageWithoutFlags(t), "warren:series": testimage.Series().String(),
+		"warren:monitoring": true,
 	})
 	start := time.Now()
 	c := openHealthy(t, s.MustUp())
@@ -184,7 +186,7 @@ func derivedImage(t *testing.T, instruction string) string {
 	id := strings.ToLower(rand.Text())
 	name := "warren/rabbitmq:test-derived-" + id
 	build := exec.CommandContext(t.Context(), "docker", "build", "--quiet", "--tag", name, "-")
-	dockerfile := "FROM " + topology.LocalImage + "\n" + instruction + "\nLABEL test=" + id + "\n"
+	dockerfile := "FROM " + testimage.Reference() + "\n" + instruction + "\nLABEL test=" + id + "\n"
 	build.Stdin = strings.NewReader(dockerfile)
 	output, err := build.CombinedOutput()
 	require.NoError(t, err, string(output))

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/test/livestack"
@@ -299,7 +300,7 @@ func testDowngradeWithoutLabels(t *testing.T, s *sharedStack) {
 	s.Configure(olderImage)
 	_, err := s.Up(t.Context())
 	require.ErrorContains(t, err, "RabbitMQ cannot be downgraded")
-	require.ErrorContains(t, err, "4.3")
+	require.ErrorContains(t, err, testimage.Series().String())
 	require.ErrorContains(t, err, "4.0")
 	state, err := s.c.State(t.Context(), s.c.Nodes()[1].Container)
 	require.NoError(t, err)
@@ -320,7 +321,7 @@ func testDowngradeWithoutLabels(t *testing.T, s *sharedStack) {
 	_, err = s.Up(t.Context())
 	s.Pulumi.Workspace().UnsetEnvVar(topology.SkipValidationVariable)
 	require.ErrorContains(t, err, "RabbitMQ cannot be downgraded")
-	require.ErrorContains(t, err, "4.3")
+	require.ErrorContains(t, err, testimage.Series().String())
 	s.Configure(map[string]any{"warren:image": nil})
 	s.MustUp()
 	requireHealthy(t, s.c)

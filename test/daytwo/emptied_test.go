@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/plan"
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/test/livestack"
 	"warren/test/livetest"
@@ -28,7 +29,7 @@ func TestEmptiedVolumesFormANewClusterOnlyIfTheLossIsConfirmed(t *testing.T) {
 	for _, node := range c.Nodes() {
 		require.NoError(t, s.Docker.Kill(t.Context(), node.Container, "KILL"))
 		_, err := s.Docker.Run(t.Context(),
-			&container.Config{Image: topology.LocalImage, Entrypoint: []string{"sh", "-c", "rm -r /data/*"}},
+			&container.Config{Image: testimage.Reference(), Entrypoint: []string{"sh", "-c", "rm -r /data/*"}},
 			&container.HostConfig{Binds: []string{node.Container + topology.VolumeSuffix + ":/data"}})
 		require.NoError(t, err)
 	}

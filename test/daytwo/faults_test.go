@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/test/livestack"
@@ -36,7 +37,8 @@ func TestFaultsDuringDeployments(t *testing.T) {
 	// The stack starts with an image that enables only the required feature flags. The last change below
 	// removes the image and the series from the settings, and so upgrades the stack to the default image.
 	s := livestack.New(t, map[string]any{
-		"warren:image": imageWithoutFlags(t), "warren:series": "4.3", "warren:tls": "optional",
+		"warren:image": imageWithoutFlags(t), "warren:series": testimage.Series().String(),
+		"warren:tls": "optional",
 	})
 	c := openHealthy(t, s.MustUp())
 	for _, change := range []map[string]any{

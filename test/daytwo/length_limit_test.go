@@ -15,6 +15,7 @@ import (
 
 	"warren/internal/observe"
 	"warren/internal/plan"
+	"warren/internal/testimage"
 	"warren/operate/cluster"
 	"warren/test/livestack"
 	"warren/test/livetest"
@@ -29,10 +30,10 @@ func TestQueuesThatARestartTruncatesAreFound(t *testing.T) {
 	for _, test := range []struct{ series, locator string }{
 		{"3.10", "x-queue-master-locator"},
 		{"4.0", "x-queue-leader-locator"},
-		{"4.3", "x-queue-leader-locator"},
+		{testimage.Series().String(), "x-queue-leader-locator"},
 	} {
 		t.Run(test.series, func(t *testing.T) {
-			s := livestack.New(t, map[string]any{"warren:image": "warren/rabbitmq:" + test.series})
+			s := livestack.New(t, map[string]any{"warren:image": testimage.Of(test.series)})
 			testTruncatedQueuesAreFound(t, livetest.Connect(t, s.MustUp()), test.locator)
 		})
 	}

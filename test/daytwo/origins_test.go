@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/testimage"
 	"warren/test/livestack"
 )
 
@@ -41,7 +42,7 @@ func TestRollingRestartOfANodeThatAnOlderSeriesCreated(t *testing.T) {
 func TestAnImageThatDisablesStatistics(t *testing.T) {
 	image := derivedImage(t, "RUN echo management_agent.disable_metrics_collector = true "+
 		">/etc/rabbitmq/conf.d/20-management_agent.disable_metrics_collector.conf")
-	s := livestack.New(t, map[string]any{"warren:image": image, "warren:series": "4.3"})
+	s := livestack.New(t, map[string]any{"warren:image": image, "warren:series": testimage.Series().String()})
 	c := openHealthy(t, s.MustUp())
 	s.Run(c.Nodes()[0].Name, "rabbitmqctl", "eval",
 		"{ok, false} = application:get_env(rabbitmq_management_agent, disable_metrics_collector).")

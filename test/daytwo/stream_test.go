@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/plan"
+	"warren/internal/testimage"
 	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
@@ -21,8 +22,8 @@ import (
 //
 //cluster:long
 func TestAStreamSurvivesAStopAfterAReplacement(t *testing.T) {
-	for _, series := range []string{"4.3", "4.0", "3.10"} {
-		t.Run(series, func(t *testing.T) { testStopAfterReplacement(t, "warren/rabbitmq:"+series) })
+	for _, series := range []string{testimage.Series().String(), "4.0", "3.10"} {
+		t.Run(series, func(t *testing.T) { testStopAfterReplacement(t, testimage.Of(series)) })
 	}
 }
 

@@ -418,7 +418,7 @@ func (f *Fake) inspect(r *http.Request) (any, error) {
 	}
 	return container.InspectResponse{
 		ID: name, RestartCount: state.Restarts,
-		Config:     &container.Config{Image: topology.LocalImage, Labels: state.Labels},
+		Config:     &container.Config{Image: topology.OfficialImage, Labels: state.Labels},
 		HostConfig: &container.HostConfig{PortBindings: bindings},
 		State: &container.State{
 			Status: status, Running: !state.Exited, ExitCode: state.ExitCode,

@@ -18,6 +18,9 @@ import (
 // Stack is the name of the stack that a Fake's containers and volumes belong to.
 const Stack = "test"
 
+// Release is the RabbitMQ release that the nodes report. It belongs to the default series.
+var Release = topology.NewestSeries.String() + ".2"
+
 // Nodes returns running containers for rabbit1, rabbit2 and so on, one for each of the given health states,
 // such as "healthy".
 func Nodes(health ...string) []container.Summary {
@@ -85,7 +88,7 @@ func AgentViewWithStates(t *testing.T, states map[plan.NodeName]plan.NodeState) 
 	view.Metadata.Store = plan.Khepri
 	for _, name := range []plan.NodeName{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"} {
 		n := plan.Node{Name: name, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("id"),
-			HasData: plan.Known(true), Version: plan.Known("4.3.6")}
+			HasData: plan.Known(true), Version: plan.Known(Release)}
 		if state, differs := states[name]; differs {
 			n.State = state
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/testimage"
 	"warren/lab/hosts"
 	"warren/test/livestack"
 	"warren/topology"
@@ -58,6 +59,9 @@ func (u *user) runCodeBlock(block string) string {
 		if strings.Contains(command, "sudo install") {
 			continue
 		}
+		if officialName() != topology.OfficialImage {
+			command = strings.Replace(command, "warren init ", "warren init --image "+officialName()+" ", 1)
+		}
 		output.WriteString(u.run(command))
 		if _, dir, found := strings.Cut(command, "&& cd "); found {
 			u.dir = filepath.Join(u.dir, dir)
@@ -87,7 +91,7 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 	guide := readGuide(t)
 
 	output := u.runCodeBlock(guide.installAndDeploy)
-	assert.Contains(t, output, "Pulling "+topology.OfficialImage)
+	assert.Contains(t, output, "Pulling "+officialName())
 	assert.Contains(t, output, confirmationPrompt)
 	assert.Contains(t, output, "Nothing is wrong")
 	assert.NotContains(t, output, "was not checked")
@@ -106,8 +110,8 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 	u.checkPullErrors(registry)
 
 	t.Log("an upgrade to an image that has not been pulled shows its warning before the confirmation prompt")
-	const nextImage = "rabbitmq:4.3.7-management"
-	registry.push(t, buildImage(t, "next", buildImage(t, "rabbitmq", topology.LocalImage)),
+	nextImage := "rabbitmq:" + testimage.Series().String() + ".99-management"
+	registry.push(t, buildImage(t, "next", buildImage(t, "rabbitmq", testimage.Reference())),
 		"private/"+nextImage)
 	u.setConfig("warren:image", registry.proxyAddress+"/private/"+nextImage)
 	u.logIn(registry)
@@ -117,7 +121,7 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 	assert.True(t, prompted, output)
 	assert.Contains(t, beforePrompt, "An upgrade can only be undone by restoring a backup")
 	assert.NotContains(t, output, registryPassword)
-	u.setConfig("warren:image", topology.OfficialImage)
+	u.setConfig("warren:image", officialName())
 
 	require.Contains(t, guide.text, "`warren:memoryLimit: 768MiB`")
 	u.setConfig("warren:memoryLimit", "768MiB")

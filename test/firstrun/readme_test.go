@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/testimage"
 	"warren/lab/hosts"
 	"warren/test/livestack"
 	"warren/topology"
@@ -31,6 +32,11 @@ func TestTheSessionInTheReadme(t *testing.T) {
 	registry.push(t, topology.LocalAlertmanagerImage, topology.OfficialAlertmanagerImage)
 	registry.push(t, "warren/debian:forky", "library/debian:forky-slim")
 	u := newDeveloper(t, lab)
+	if officialName() != topology.OfficialImage {
+		// The registry lacks the default series, so the stacks have to find the series under test on the engine.
+		u.run("docker pull " + officialName())
+		u.run("docker tag " + officialName() + " " + topology.LocalImage + ":" + testimage.Series().String())
+	}
 
 	assert.Contains(t, u.runSession(deploy), "@127.0.0.1:5671/")
 	assert.NoFileExists(t, filepath.Join(u.dir, "bin", "warren"), "plain Pulumi must not need the command")

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/lab/hosts"
 	"warren/test/livestack"
@@ -78,9 +79,15 @@ func startRegistry(t *testing.T, lab *hosts.Lab) registry {
 	proxy.Start()
 	t.Cleanup(proxy.Close)
 
-	r.push(t, buildImage(t, "rabbitmq", topology.LocalImage), "library/"+topology.OfficialImage)
+	r.push(t, buildImage(t, "rabbitmq", testimage.Reference()), "library/"+officialName())
 	r.push(t, buildImage(t, "haproxy", topology.LocalHAProxyImage), "library/"+topology.OfficialHAProxyImage)
 	return r
+}
+
+// officialName returns the name under which the registry serves the image under test. That is the name of the
+// default image if the series is the same, because a node must run the series that its tag indicates.
+func officialName() string {
+	return topology.OfficialEquivalent(topology.LocalImage + ":" + testimage.Series().String())
 }
 
 func (r registry) proxy() http.Handler {
@@ -118,7 +125,7 @@ func (r registry) push(t *testing.T, image, name string) {
 // the test ends.
 func buildImage(t *testing.T, dockerfile, from string, arguments ...string) string {
 	t.Helper()
-	image := "warren-test/" + strings.ToLower(rand.Text()) + ":4.3"
+	image := "warren-test/" + strings.ToLower(rand.Text()) + ":" + testimage.Series().String()
 	args := []string{"build", "--quiet", "--tag", image, "--file", "testdata/" + dockerfile + ".Dockerfile"}
 	for _, argument := range append(arguments, "IMAGE="+from) {
 		args = append(args, "--build-arg", argument)

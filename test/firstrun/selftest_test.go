@@ -12,6 +12,7 @@ import (
 
 	"warren/internal/engine"
 	"warren/internal/tempnode"
+	"warren/internal/testimage"
 	"warren/test/livestack"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -49,7 +50,9 @@ func failedFeatures(t *testing.T, o tempnode.SelfTestOptions) (features []topolo
 }
 
 func TestNoFeatureDependsOnADefaultOfTheImage(t *testing.T) {
-	o := tempnode.SelfTestOptions{Image: buildImage(t, "denying", topology.LocalImage), Series: topology.NewestSeries}
+	o := tempnode.SelfTestOptions{
+		Image: buildImage(t, "denying", testimage.Reference()), Series: testimage.Series(),
+	}
 	assert.Empty(t, failedFeatures(t, o))
 
 	var err error
@@ -66,7 +69,7 @@ func TestSelfTest(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	for _, tag := range []string{"3.10", "4.0"} {
 		series, _ := topology.SeriesOfTag(tag)
-		assert.Empty(t, failedFeatures(t, tempnode.SelfTestOptions{Image: "warren/rabbitmq:" + tag, Series: series}))
+		assert.Empty(t, failedFeatures(t, tempnode.SelfTestOptions{Image: testimage.Of(tag), Series: series}))
 	}
 
 	for name, want := range map[string][]topology.Feature{
@@ -78,7 +81,7 @@ func TestSelfTest(t *testing.T) {
 		neededForLossCheck:   {topology.FeatureLossCheck},
 	} {
 		o := tempnode.SelfTestOptions{
-			Image: buildImage(t, "broken", topology.LocalImage, "RENAME="+name), Series: topology.NewestSeries,
+			Image: buildImage(t, "broken", testimage.Reference(), "RENAME="+name), Series: testimage.Series(),
 		}
 		assert.Equal(t, want, failedFeatures(t, o), name)
 		o.OnStart = func() { t.Error("the result for", name, "was not cached") }
@@ -88,8 +91,8 @@ func TestSelfTest(t *testing.T) {
 
 //cluster:long
 func TestImagesWithBrokenInternals(t *testing.T) {
-	unusable := buildImage(t, "broken", topology.LocalImage, "RENAME="+neededForDeployments)
-	degraded := buildImage(t, "broken", topology.LocalImage,
+	unusable := buildImage(t, "broken", testimage.Reference(), "RENAME="+neededForDeployments)
+	degraded := buildImage(t, "broken", testimage.Reference(),
 		"RENAME="+neededForRestores+" "+neededForElections+" "+neededForLossCheck)
 	const refusal = "rabbit_quorum_queue:transfer_leadership/2 is missing"
 

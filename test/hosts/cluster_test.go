@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/engine"
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/lab/hosts"
 	"warren/operate/cluster"
@@ -42,7 +43,7 @@ const (
 func newLab(t *testing.T, name string, count int) (*hosts.Lab, []topology.Host) {
 	t.Helper()
 	l := labtest.Start(t, name, count)
-	require.NoError(t, l.Load(t.Context(), topology.LocalImage, topology.LocalHAProxyImage))
+	require.NoError(t, l.Load(t.Context(), testimage.Reference(), topology.LocalHAProxyImage))
 	hosts := make([]topology.Host, len(l.Hosts))
 	for i, h := range l.Hosts {
 		hosts[i] = topology.Host{

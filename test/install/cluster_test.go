@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/release"
+	"warren/internal/testimage"
 	"warren/test/livestack"
 	"warren/test/usertest"
 	"warren/topology"
@@ -23,7 +24,7 @@ func TestProjectCreatedByInit(t *testing.T) {
 	u := usertest.New(t)
 	ports := livestack.FreePorts(t)
 	file := "Pulumi." + u.Stack + ".yaml"
-	u.Run("warren", "init", u.Stack, "--image", topology.LocalImage, "--haproxy-image",
+	u.Run("warren", "init", u.Stack, "--image", testimage.Reference(), "--haproxy-image",
 		topology.LocalHAProxyImage)
 	// Repairs are turned off, because checkBackups needs replicas that stay stopped.
 	u.Edit(file, "  warren:nodes: 3",
@@ -124,7 +125,7 @@ func TestYAMLProgram(t *testing.T) {
 	require.NoError(t, os.Symlink(language, filepath.Join(u.Bin, "pulumi-language-yaml")))
 	require.NoError(t, os.CopyFS(u.Dir, os.DirFS("../../examples/yaml")))
 	config := map[string]any{"config": map[string]any{
-		"mail:image": topology.LocalImage, "mail:haproxyImage": topology.LocalHAProxyImage,
+		"mail:image": testimage.Reference(), "mail:haproxyImage": topology.LocalHAProxyImage,
 		"mail:ports": livestack.FreePorts(t),
 	}}
 	require.NoError(t, os.WriteFile(filepath.Join(u.Dir, "Pulumi."+u.Stack+".yaml"),

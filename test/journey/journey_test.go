@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/testimage"
 	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/verify/traffic"
@@ -55,8 +56,11 @@ func TestJourney(t *testing.T) {
 		// `make journey` shows only these lines, unless the test fails.
 		fmt.Printf("ok  \tjourney: %s\t%.0fs\n", name, time.Since(began).Seconds())
 	}
-	step("deploy", func(_ *testing.T, u user) {
+	step("deploy", func(t *testing.T, u user) {
 		u.run("up")
+		selfTest := u.stack.Outputs().SelfTest
+		require.True(t, selfTest.HasRun(), "the self-test must not be skipped")
+		require.Empty(t, selfTest.Failures, "the self-test has disabled features on %s", testimage.Reference())
 	})
 	step("verify", func(t *testing.T, u user) {
 		u.run("verify", "--report", t.TempDir())

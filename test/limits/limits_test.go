@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/clients"
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/test/livestack"
@@ -25,7 +26,7 @@ import (
 func deploy(t *testing.T, series string) *cluster.Cluster {
 	t.Helper()
 	s := livestack.New(t, map[string]any{
-		"warren:image": "warren/rabbitmq:" + series, "warren:memoryLimit": "1GiB",
+		"warren:image": testimage.Of(series), "warren:memoryLimit": "1GiB",
 	})
 	return livetest.Connect(t, s.MustUp())
 }
@@ -69,7 +70,7 @@ func eval(t *testing.T, c *cluster.Cluster, node topology.NodeOutput, expression
 //cluster:long
 //cluster:alone
 func TestAFastProducerOfSmallMessagesRaisesNoAlarm(t *testing.T) {
-	c := deploy(t, "4.3")
+	c := deploy(t, testimage.Series().String())
 	queue := livetest.DeclareQuorumQueue(t, c).Queue
 	producer, err := clients.NewProducer([]string{c.Outputs().AMQPURL}, clients.WithWindow(2000))
 	require.NoError(t, err)
@@ -90,7 +91,7 @@ func TestAFastProducerOfSmallMessagesRaisesNoAlarm(t *testing.T) {
 //
 //cluster:long
 func TestAChannelLeakOnlyHarmsTheLeakingClient(t *testing.T) {
-	for _, series := range []string{"4.3", "3.10"} {
+	for _, series := range []string{testimage.Series().String(), "3.10"} {
 		t.Run(series, func(t *testing.T) {
 			c := deploy(t, series)
 			began := time.Now()

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/test/livetest"
@@ -31,7 +32,7 @@ type load func(t *testing.T, c *cluster.Cluster, queue string)
 //cluster:long
 //cluster:alone
 func TestOrdinaryClientsKillNoNode(t *testing.T) {
-	c := deploy(t, "4.3")
+	c := deploy(t, testimage.Series().String())
 	otherQueue := livetest.DeclareQuorumQueue(t, c).Queue
 	for i, tc := range []struct {
 		name, queueType string
@@ -75,7 +76,7 @@ func TestOrdinaryClientsKillNoNode(t *testing.T) {
 //cluster:long
 func TestDeadLettersDoNotProlongAnAlarm(t *testing.T) {
 	const messages, size = 50, 1_000_000
-	c := deploy(t, "4.3")
+	c := deploy(t, testimage.Series().String())
 	node := c.Nodes()[0]
 	dead := livetest.DeclareQuorumQueue(t, c).Queue
 	app := connect(t, c.Outputs().AsAdministrator().AMQPURLs[0], 1)

@@ -19,6 +19,7 @@ import (
 
 	"warren/internal/engine"
 	"warren/internal/project"
+	"warren/internal/testimage"
 	"warren/topology"
 )
 
@@ -189,7 +190,7 @@ func (d *Deployment) configure(changes map[string]any) error {
 // the repository's stack files. The settings in config take precedence.
 func withLocalSettings(config map[string]any) map[string]any {
 	settings := map[string]any{
-		"warren:image":        topology.LocalImage,
+		"warren:image":        testimage.Reference(),
 		"warren:haproxyImage": topology.LocalHAProxyImage,
 		"warren:application":  topology.SampleApplicationFile,
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/engine"
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -56,7 +57,7 @@ func NewExample(t *testing.T, dir, project string) *Stack {
 	d, err := newDeployment(t.Context(), t.TempDir(), filepath.Join("examples", dir),
 		map[string]any{
 			project + ":ports": FreePorts(t),
-			project + ":image": topology.LocalImage, project + ":haproxyImage": topology.LocalHAProxyImage,
+			project + ":image": testimage.Reference(), project + ":haproxyImage": topology.LocalHAProxyImage,
 		})
 	require.NoError(t, err)
 	d.Cluster = project + "-" + d.Name

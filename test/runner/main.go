@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 
+	"warren/internal/testimage"
 	"warren/test/livestack"
 )
 
@@ -28,6 +29,9 @@ func run(args []string) error {
 	defer stop()
 	tests, err := findTests(".")
 	if err != nil {
+		return err
+	}
+	if err := testimage.Prepare(ctx); err != nil {
 		return err
 	}
 	if err := livestack.Prepare(ctx); err != nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,11 +14,21 @@ import (
 	"time"
 
 	"warren/internal/atomicfile"
+	"warren/internal/testimage"
 )
 
 // resultsFile is committed, so that a run can be resumed on another machine. The path is relative to the
 // repository.
 const resultsFile = "test/results.json"
+
+// resultsPath returns the file that has the results for the image under test. Only those for the default
+// image are committed, because a pass on one image says nothing about another.
+func resultsPath(root string) string {
+	if testimage.IsChosen() {
+		return filepath.Join(root, ".warren", "results-"+url.QueryEscape(testimage.Reference())+".json")
+	}
+	return filepath.Join(root, resultsFile)
+}
 
 // outcome is how a run of a test ended.
 type outcome string
@@ -55,7 +66,7 @@ type record struct {
 // is called.
 func loadRecord(root string) (*record, error) {
 	r := &record{root: root, results: map[string]result{}}
-	text, err := os.ReadFile(filepath.Join(root, resultsFile))
+	text, err := os.ReadFile(resultsPath(root))
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
 	}
@@ -63,7 +74,7 @@ func loadRecord(root string) (*record, error) {
 		return nil, err
 	}
 	if err := json.Unmarshal(text, &r.results); err != nil {
-		return nil, fmt.Errorf("reading %s: %w; delete the file to start again", resultsFile, err)
+		return nil, fmt.Errorf("reading %s: %w; delete the file to start again", resultsPath(root), err)
 	}
 	return r, nil
 }
@@ -107,7 +118,11 @@ func (r *record) save(tests []clusterTest) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(filepath.Join(r.root, resultsFile), append(text, '\n'), 0o644)
+	path := resultsPath(r.root)
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return atomicfile.Write(path, append(text, '\n'), 0o644)
 }
 
 // checkedOutCommit returns the abbreviated hash of HEAD. It returns an error if any file except the results

@@ -16,6 +16,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/internal/testimage"
 )
 
 // fakeRepository is a git repository with the files of sampleTests, whose tests are simulated.
@@ -33,12 +35,14 @@ type fakeRepository struct {
 }
 
 func newFakeRepository(t *testing.T) *fakeRepository {
+	t.Setenv(testimage.Variable, "")
 	r := &fakeRepository{t: t, root: t.TempDir(), tests: slices.Clone(sampleTests), stackOf: map[string]string{}}
 	_, err := git(t.Context(), r.root, "init", "--quiet")
 	require.NoError(t, err)
 	for _, file := range []string{"infra/up.go", "test/helper.go"} {
 		r.write(file, "first version")
 	}
+	r.write(".gitignore", ".warren\n")
 	for _, test := range sampleTests {
 		r.write(test.file, "first version")
 	}
@@ -120,6 +124,19 @@ func TestASecondRunContinuesWithTheTestsThatHaveNotPassed(t *testing.T) {
 	started, err = r.runSuite(t.Context())
 	require.NoError(t, err)
 	assert.ElementsMatch(t, []string{"TestUp", "TestKill"}, started)
+}
+
+func TestAPassCountsOnlyForItsImage(t *testing.T) {
+	r := newFakeRepository(t)
+	for _, run := range []struct {
+		image     string
+		wantTests int
+	}{{"rabbitmq:4.3.9", 4}, {"", 4}, {"rabbitmq:4.4.2", 4}, {"rabbitmq:4.3.9", 0}, {"", 0}} {
+		t.Setenv(testimage.Variable, run.image)
+		started, err := r.runSuite(t.Context())
+		require.NoError(t, err)
+		assert.Len(t, started, run.wantTests, "%+v", run)
+	}
 }
 
 func TestAPassCountsOnlySinceTheGivenCommit(t *testing.T) {

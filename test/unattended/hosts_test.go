@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/lab/hosts"
 	"warren/operate/cluster"
@@ -40,7 +41,7 @@ func newSite(t *testing.T, name string, tls topology.TLS) site {
 	t.Helper()
 	s := site{disks: []disk{newDisk(t), newDisk(t), newDisk(t)}}
 	s.lab = labtest.Start(t, name, len(s.disks))
-	require.NoError(t, s.lab.Load(t.Context(), topology.LocalImage, topology.LocalHAProxyImage,
+	require.NoError(t, s.lab.Load(t.Context(), testimage.Reference(), topology.LocalHAProxyImage,
 		topology.LocalPrometheusImage, topology.LocalAlertmanagerImage))
 	var configuredHosts []topology.Host
 	for i, h := range s.lab.Hosts {

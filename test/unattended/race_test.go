@@ -21,6 +21,7 @@ import (
 
 	"warren/internal/parallel"
 	"warren/internal/peer"
+	"warren/internal/testimage"
 	"warren/lab/hosts"
 	"warren/operate/cluster"
 	"warren/test/labtest"
@@ -106,7 +107,7 @@ type raceSite struct {
 func newRaceSite(t *testing.T) raceSite {
 	t.Helper()
 	lab := labtest.Start(t, "race", 3)
-	require.NoError(t, lab.Load(t.Context(), topology.LocalImage, topology.LocalHAProxyImage))
+	require.NoError(t, lab.Load(t.Context(), testimage.Reference(), topology.LocalHAProxyImage))
 	var configured []topology.Host
 	for _, h := range lab.Hosts {
 		configured = append(configured, topology.Host{Name: h.Name, Engine: h.Engine, Address: h.Address.String()})

@@ -24,6 +24,7 @@ import (
 
 	"warren/internal/engine"
 	"warren/internal/rabbitmq/erlang"
+	"warren/internal/testimage"
 	"warren/internal/wait"
 	"warren/test/livestack"
 	"warren/topology"
@@ -41,7 +42,7 @@ import (
 var imageOfSeries = map[topology.Series]string{
 	{Major: 3, Minor: 10}: "warren/rabbitmq:3.10",
 	{Major: 4, Minor: 0}:  "warren/rabbitmq:4.0",
-	{Major: 4, Minor: 3}:  "warren/rabbitmq:4.3",
+	testimage.Series():    testimage.Reference(),
 }
 
 const (
@@ -78,7 +79,10 @@ func TestHAProxyRejectsABrokenFile(t *testing.T) {
 func TestNodesBootWithTheGoldenFiles(t *testing.T) {
 	docker := newDocker(t)
 	for _, v := range variants {
-		cluster, err := stackconfig.New("test", v.config)
+		// A variant that names no image is rendered for the series under test.
+		config := v.config
+		config.Image = cmp.Or(config.Image, testimage.Reference())
+		cluster, err := stackconfig.New("test", config)
 		require.NoError(t, err)
 		image, exists := imageOfSeries[cluster.Series]
 		if !exists {
@@ -87,7 +91,13 @@ func TestNodesBootWithTheGoldenFiles(t *testing.T) {
 		t.Run(v.name, func(t *testing.T) {
 			t.Parallel()
 			dir := filepath.Join("testdata", v.name)
-			node, err := docker.bootNode(t, image, cluster, readGoldenFiles(t, dir))
+			files := readGoldenFiles(t, dir)
+			for name, text := range renderAll(t, cluster) {
+				if _, isUsed := files[name]; isUsed {
+					files[name] = []byte(text)
+				}
+			}
+			node, err := docker.bootNode(t, image, cluster, files)
 			require.NoError(t, err)
 
 			// Create the administrator through the management API, as a deployment does. The request logs in as the
@@ -114,7 +124,8 @@ func TestNodesBootWithTheGoldenFiles(t *testing.T) {
 
 func TestNodesRefuseABrokenFile(t *testing.T) {
 	docker := newDocker(t)
-	cluster, err := stackconfig.New("test", topology.Config{RabbitMQConf: "no_such_key = 1"})
+	config := topology.Config{Image: testimage.Reference(), RabbitMQConf: "no_such_key = 1"}
+	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
 	files := readGoldenFiles(t, filepath.Join("testdata", "series-4.3"))
 	files["rabbitmq.conf"] = []byte(render.RabbitMQConf(cluster, cluster.Nodes[0]))

@@ -28,7 +28,8 @@ var variants = []struct {
 	{"series-3.10", topology.Config{Image: "warren/rabbitmq:3.10"}},
 	{"series-3.13", topology.Config{Image: "rabbitmq:3.13-management"}},
 	{"series-4.0", topology.Config{Image: "warren/rabbitmq:4.0"}},
-	{"series-4.3", topology.Config{}},
+	{"series-4.3", topology.Config{Image: "warren/rabbitmq:4.3"}},
+	{"series-4.4", topology.Config{}},
 	{"tutorial", topology.Config{
 		Image:             "warren/rabbitmq:3.10",
 		NodeTypes:         map[string]topology.NodeType{"rabbit2": topology.RAM},

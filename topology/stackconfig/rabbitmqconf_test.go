@@ -212,6 +212,7 @@ var refusedLines = []struct{ lines, want string }{
 	{"management.restrictions.quorum_queue_replica_operations.disabled=1", "from managing the replicas"},
 	{"mqtt.listeners.tcp.1 = 127.0.0.1:5672", "conflicts with the port of AMQP"},
 	{"web_mqtt.tcp.port = 15672", "conflicts with the port of the management interface"},
+	{"management.listeners.tcp.1 = 5672", "conflicts with the port of AMQP"},
 	{"stream.listeners.tcp.1 = 4369", "conflicts with the port of epmd"},
 
 	{"  \tListeners.TCP.default\t=\t1 # mine", "expect them on port 5672"},

@@ -33,7 +33,7 @@ func TestDefaults(t *testing.T) {
 	assert.Equal(t, 60, c.HeartbeatSeconds)
 	assert.Equal(t, 3200, c.ConnectionMax)
 	assert.Equal(t, topology.DetectFast, c.FailureDetection)
-	assert.Equal(t, topology.Series{Major: 4, Minor: 3}, c.Series)
+	assert.Equal(t, topology.Series{Major: 4, Minor: 4}, c.Series)
 }
 
 func TestPartitionHandlingDefaultsToAutohealWhereSupported(t *testing.T) {
@@ -109,7 +109,7 @@ var invalidConfigs = map[string]struct {
 	"node types as list": {rawSettings{"nodeTypes": `["ram"]`}, "nodeTypes", "use a map"},
 	"RAM node on Khepri": {
 		rawSettings{"nodeTypes": `{"rabbit2":"ram"}`}, "nodeTypes",
-		"new RabbitMQ 4.3 clusters do not support RAM nodes",
+		"new RabbitMQ 4.4 clusters do not support RAM nodes",
 	},
 	"RAM node on 4.2": {
 		rawSettings{"image": "rabbitmq:4.2", "nodeTypes": `{"rabbit2":"ram"}`}, "nodeTypes",
@@ -223,7 +223,7 @@ var invalidConfigs = map[string]struct {
 		"not a valid image reference"},
 	"tag without series": {rawSettings{"image": "rabbitmq:management"}, "image", "set warren:series"},
 	"no tag":             {rawSettings{"image": "rabbitmq"}, "image", "set warren:series"},
-	"bad series":         {rawSettings{"series": "4"}, "series", `use a RabbitMQ series in quotes, such as "4.3"`},
+	"bad series":         {rawSettings{"series": "4"}, "series", `use a RabbitMQ series in quotes, such as "4.4"`},
 	"series contradicts the tag": {
 		rawSettings{"image": "rabbitmq:4.0", "series": "4.3"}, "series",
 		"the tag of rabbitmq:4.0 indicates 4.0",
@@ -393,7 +393,7 @@ func TestWarnings(t *testing.T) {
 	}{
 		"even number": {topology.Config{Nodes: topology.NodesConfig{Count: 4}},
 			"specifies 4 nodes, which tolerate no more failures than 3 nodes (1)"},
-		"strategy without effect": {topology.Config{PartitionHandling: "autoheal"}, "no effect in RabbitMQ 4.3"},
+		"strategy without effect": {topology.Config{PartitionHandling: "autoheal"}, "no effect in RabbitMQ 4.4"},
 		"RAM node": {topology.Config{Image: "rabbitmq:3.13",
 			NodeTypes: map[string]topology.NodeType{"rabbit2": topology.RAM}},
 			"rabbit2 is a RAM node"},

@@ -81,6 +81,7 @@ const (
 // derive fills in the values that depend on several settings. It runs before validation, so it must cope
 // with invalid values.
 func derive(c *topology.Cluster) {
+	c.Image = topology.ImageFor(c.Config, "")
 	c.RabbitMQConf = strings.TrimSpace(c.RabbitMQConf)
 	c.TLSClientAuthority = strings.TrimSpace(c.TLSClientAuthority)
 	c.TLS = cmp.Or(c.TLS, defaultTLS(c.Config))

@@ -30,7 +30,7 @@ const dataDirectory = "mnesia/rabbit@rabbit1"
 func validHeader() Header {
 	return Header{
 		Format: FormatVersion, ID: "ID", Stack: "prod", Began: time.Now().UTC(), RabbitMQ: "4.3.6",
-		Image: topology.LocalImage, ImageID: "sha256:" + strings.Repeat("0", 64), Nodes: []string{"rabbit1"},
+		Image: "warren/rabbitmq:4.3", ImageID: "sha256:" + strings.Repeat("0", 64), Nodes: []string{"rabbit1"},
 	}
 }
 

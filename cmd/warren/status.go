@@ -185,8 +185,9 @@ func (d statusFormat) print(out io.Writer, status doctor.Status, alerts firingAl
 		Health   string               `json:"health"`
 		Problems []doctor.Problem     `json:"problems"`
 		Rates    []cluster.QueueRates `json:"rates,omitempty"`
+		Support  string               `json:"supportNote,omitempty"`
 		firingAlerts
-	}{status, status.Healthy(), health[statusError(status)], problems, d.rates, alerts})
+	}{status, status.Healthy(), health[statusError(status)], problems, d.rates, status.SupportNote(), alerts})
 }
 
 // statusError returns the [healthError] of a status.

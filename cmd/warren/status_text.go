@@ -53,6 +53,9 @@ func printStatus(out io.Writer, status doctor.Status, all bool) error {
 	if status.Dropped != nil && status.Dropped.String() != "" {
 		fmt.Fprintln(&text, status.Dropped)
 	}
+	if note := status.SupportNote(); note != "" {
+		fmt.Fprintln(&text, note)
+	}
 	writeProblems(&text, problems, all)
 	_, err := io.WriteString(out, text.String())
 	return err

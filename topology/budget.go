@@ -132,25 +132,10 @@ func (c *Cluster) ChannelMax() int {
 	return int(available / (channelMemory + closingChannelMemory))
 }
 
-const (
-	// largeMessageMemory is the size in bytes of the messages for which the default prefetch limit is chosen. A
-	// quorum queue reads all the messages that a consumer may hold into memory at once. Even a tiny message
-	// costs 4 KiB until it is acknowledged.
-	largeMessageMemory = 1 << 20
-	// quorumQueuePrefetch is the limit that a quorum queue applies to a consumer that has none.
-	quorumQueuePrefetch = 2000
-)
-
-// DefaultPrefetch returns the number of unacknowledged messages that a consumer without a prefetch limit can
-// hold. A memory alarm does not stop deliveries, so they must fit into the part that the budget leaves free.
-func (c *Cluster) DefaultPrefetch() int {
-	if c.MemoryLimit.Bytes() == 0 {
-		return quorumQueuePrefetch
-	}
-	const step = 50
-	fitting := int(c.freeMemory()/largeMessageMemory) / step * step
-	return min(max(fitting, step), quorumQueuePrefetch)
-}
+// DefaultPrefetch is the number of unacknowledged messages that a consumer without a prefetch limit can hold.
+// RabbitMQ applies this limit to quorum queues by itself. A classic queue would hand over its whole backlog,
+// and even a tiny message costs the node 4 KiB until it is acknowledged.
+const DefaultPrefetch = 2000
 
 // FlowControl limits the messages that one publisher has on their way to a queue, which an alarm cannot stop.
 // See burst_guard.erl.

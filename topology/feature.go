@@ -71,8 +71,7 @@ var protections = map[Feature]string{
 	FeatureRepairs:      "a replica, a virtual host or a Raft system that stops is not restarted automatically",
 	FeatureReplicaGuard: "a replica that has lost its data can vote, and so erase confirmed messages",
 	FeatureConsumeGuard: "Go consumers that subscribe during an outage use up deliveries",
-	FeatureDefaultLimit: "a quorum queue can drop a message that fails more than 20 times, and any operator " +
-		"policies named " + DefaultLimitPolicy + " are no longer kept in line with yours",
+	FeatureDefaultLimit: "a quorum queue can drop a message that fails more than 20 times",
 	FeatureLetterTracker: "a message that is dead-lettered to a quorum queue at most once can be lost when " +
 		"that queue changes its leader",
 	FeatureTempQueues: "the temporary queues of a lost node make publishes to their exchanges fail",

@@ -73,10 +73,3 @@ func TestTheDefaultConnectionsFitTheBudget(t *testing.T) {
 		assert.Less(t, stalled, c.LoadBalancerMemory()*80/100, limit)
 	}
 }
-
-func TestTheDefaultPrefetchFollowsTheMemoryLimit(t *testing.T) {
-	for limit, want := range map[Size]int{"320MiB": 50, "1GiB": 200, "4GiB": 800, "64GiB": 2000, "none": 2000} {
-		c := Cluster{Config: Config{MemoryLimit: limit}}
-		assert.Equal(t, want, c.DefaultPrefetch(), limit)
-	}
-}

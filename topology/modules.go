@@ -1,7 +1,5 @@
 package topology
 
-import "strings"
-
 // The names of Warren's Erlang modules that run inside a node for its whole lifetime. [ModulesVariable]
 // selects the modules that a node starts. Each exports a function named start.
 const (
@@ -40,13 +38,6 @@ const (
 	ModuleTempQueues = "temp_queues"
 )
 
-// DefaultLimitPolicy is the name prefix of the operator policies that [ModuleDefaultLimit] maintains. The
-// name of a policy that includes the settings of another operator policy ends in " for " and that name.
+// DefaultLimitPolicy is the name prefix of the operator policies with which earlier versions of Warren have
+// set delivery limits. [ModuleDefaultLimit] deletes them, but archives and exports still contain them.
 const DefaultLimitPolicy = "warren-default-limit"
-
-// OnlySetsDefaultLimit reports whether an operator policy is one with which [ModuleDefaultLimit] keeps
-// RabbitMQ's default limit for queues that have a dead-letter exchange, and that has no other settings.
-func OnlySetsDefaultLimit(operatorPolicy string) bool {
-	return strings.HasPrefix(operatorPolicy, DefaultLimitPolicy+"-") &&
-		!strings.Contains(operatorPolicy, " for ")
-}

@@ -58,7 +58,7 @@ func (s *State) Declare(ctx context.Context, items []definitions.Item) error {
 			return err
 		}
 	}
-	return s.awaitDefaultLimit(ctx, changes)
+	return nil
 }
 
 // Remove deletes definitions in an order that loses no messages. It skips

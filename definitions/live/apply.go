@@ -229,7 +229,7 @@ func (r *applier) apply(
 	if err := r.removeAll(ctx); err != nil {
 		return nil, err
 	}
-	return skipped, r.state.awaitDefaultLimit(ctx, r.schedule.changes())
+	return skipped, nil
 }
 
 // check returns an error if the plan must be refused, or if RabbitMQ rejects a part of it.
@@ -543,10 +543,6 @@ func (r *applier) applyConcurrently(
 			r.results = append(r.results,
 				Result{ID: change.ID, Outcome: outcomeOf(change.Verb), Differences: change.Differences})
 		}
-	}
-	// The next changes may rely on the limits and the overflow setting that quorum queues now have.
-	if err == nil && len(changes) > 0 && changes[0].Kind == definitions.OperatorPolicy {
-		return r.state.awaitDefaultLimit(ctx, changes)
 	}
 	return err
 }

@@ -129,6 +129,26 @@ func testFailingMessagesAreKept(t *testing.T, c *cluster.Cluster) {
 	assert.Equal(t, 250, app.fail("capped", 250, true))
 	app.expect("capped", 5)
 
+	// A limit ends with its policy. RabbitMQ answers the deletion once the queues have applied it.
+	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+		return api.DeleteOperatorPolicy(vhost, "cap")
+	})
+	app.publish("capped", 100)
+	app.expect("capped", 105)
+	require.NoError(t, c.QueryAnyNode(t.Context(), func(api *rabbithole.Client) error {
+		policies, err := api.ListOperatorPoliciesIn(vhost)
+		assert.Empty(t, policies, "Warren must not add policies of its own")
+		return err
+	}))
+
+	// Each new queue has its limit from the first delivery on.
+	for i := range 5 {
+		queue := fmt.Sprint("new-", i)
+		app.declareQuorum(queue, amqp.Table{"x-dead-letter-exchange": "amq.fanout"})
+		app.publish(queue, 1)
+		assert.Equal(t, 21, app.fail(queue, 100, true), queue)
+	}
+
 	app.publish("limited", 1)
 	assert.Equal(t, 31, app.fail("limited", 100, true), "a stated limit wins")
 
@@ -195,7 +215,6 @@ func TestChangesOfDefinitionsLoseNothing(t *testing.T) {
 	s.Configure(map[string]any{"warren:application": []string{"shop.yaml"}})
 	assert.NotContains(t, succeed(routedShop, "warren up --yes"), "dead-letters to")
 	succeed(routedShop, "warren declare --check")
-	assert.NotContains(t, succeed(routedShop, "warren export definitions"), topology.DefaultLimitPolicy)
 	app := connectApplication(t, c, "/")
 	for queue, count := range map[string]int{"orders": 10, "mail": 10, "reports": 100, "old": 7} {
 		app.publish(queue, count)
@@ -239,7 +258,6 @@ func TestChangesOfDefinitionsLoseNothing(t *testing.T) {
 	assert.Equal(t, 3, app.fail("mail", 3, false))
 	app.expect("returned", 3)
 
-	// The new queue gets its delivery limit before move-queue compares it with that of the old queue.
 	app.publish("orders", 4)
 	succeed(changed, "warren move-queue orders orders-2 --type quorum")
 	app.expect("orders-2", 4)

@@ -108,10 +108,12 @@ type deliveryLimits struct {
 const recentDrops = time.Hour
 
 // findDeliveryLimits finds the queues that can have dropped messages at a delivery limit, if countDrops has
-// found such drops. It must not run together with other checks inside the nodes.
+// found such drops, and the nodes cannot remove the default limit. It must not run together with other checks
+// inside the nodes.
 func (c *serviceCheck) findDeliveryLimits(ctx context.Context) {
 	series, err := topology.ParseSeries(c.status.Series)
-	if err != nil || !series.LimitsDeliveries() || c.drops.DeliveryLimit == 0 {
+	hasDefault := err == nil && series.LimitsDeliveries() && c.status.isDisabled(topology.FeatureDefaultLimit)
+	if !hasDefault || c.drops.DeliveryLimit == 0 {
 		return
 	}
 	queues, err := cluster.FirstAnswer(ctx, c.status.respondingNodes(),
@@ -191,8 +193,8 @@ func explainDefaultLimit(e *Examination, limits deliveryLimits) (string, []strin
 	explanation := "By default, a quorum queue drops a message that has failed more than 20 times, for " +
 		"example while its consumer's database is down. The dropped messages cannot be brought back."
 	return explanation, []string{
-		"# The nodes remove the default limit by themselves, unless `warren status` lists that feature as",
-		"# disabled. Until that works again, set delivery-limit: -1 in the policies of these queues:",
+		"# Warren cannot remove the default limit with this RabbitMQ image.",
+		"# Set delivery-limit: -1 in the policies of these queues:",
 		dockerExec(e.anyNode(), "rabbitmqctl", "list_policies", "--vhost", limits.byDefault[0].VHost),
 	}
 }

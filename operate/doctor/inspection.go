@@ -33,6 +33,8 @@ type inspection struct {
 	Clients []userClients
 	// Starved lists the idle consumers of the queues that have ready messages, but deliver none.
 	Starved []idleConsumer
+	// Capped lists the consumers that hold all that the default prefetch limit allows, and acknowledge nothing.
+	Capped []cappedConsumer
 	// Publishers lists the connections that flow control keeps blocked.
 	Publishers []stuckPublisher
 	// Looping lists the queues whose consumers keep receiving messages again, and acknowledge none.
@@ -124,6 +126,7 @@ func (c *serviceCheck) inspect(ctx context.Context, n NodeStatus) (found inspect
 	check("deleted_replicas", &found.Deleted)
 	check("clients", &found.Clients)
 	check("starved_consumers", &found.Starved)
+	check("capped_consumers", &found.Capped)
 	check("stuck_publishers", &found.Publishers)
 	check("redelivery_loops", &found.Looping)
 	check("broken_links", &found.Links)

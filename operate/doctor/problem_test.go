@@ -346,7 +346,7 @@ func allKinds() []Kind {
 		kindsOf(featureRules), kindsOf(agentRules), kindsOf(clientRules), kindsOf(processRules),
 		kindsOf(groupRules), kindsOf(inspectionRules), kindsOf(loadRules), kindsOf(deliveryRules),
 		kindsOf(publisherRules), kindsOf(logRules), kindsOf(uncheckedRules), kindsOf(stuckRules),
-		kindsOf(defaultLimitRules))
+		kindsOf(defaultLimitRules), kindsOf(prefetchRules))
 }
 
 func TestQueuesInJSON(t *testing.T) {

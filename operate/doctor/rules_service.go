@@ -46,6 +46,9 @@ func (s *Status) serviceProblems() (problems []Problem) {
 		for _, q := range inside.Stuck {
 			problems = applyRules(problems, s, stuckRules, q, problemOfQueue(q.QueueID))
 		}
+		for _, c := range inside.Capped {
+			problems = applyRules(problems, s, prefetchRules, c, problemOfQueue(c.QueueID))
+		}
 		for _, c := range inside.Starved {
 			problems = applyRules(problems, s, deliveryRules, onNode[idleConsumer]{n, c},
 				problemOfQueue(c.QueueID))

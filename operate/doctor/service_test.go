@@ -151,6 +151,8 @@ func serviceDiagnosisTests() []diagnosisTest {
 		}},
 		{"queue-not-delivering", "ha_queue", "close_connection",
 			insideRabbit2(inspection{Starved: []idleConsumer{{QueueID: haQueue}}})},
+		{"consumer-at-prefetch-limit", "2000 messages", "basic.qos",
+			insideRabbit2(inspection{Capped: []cappedConsumer{{QueueID: haQueue, Messages: 2000}}})},
 		{"publisher-stuck", "flow control", "close_connection",
 			insideRabbit2(inspection{Publishers: []stuckPublisher{{User: "app"}}})},
 		{"node-limit-reached", "file descriptors", "prlimit", reached("file descriptors")},

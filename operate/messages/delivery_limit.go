@@ -98,16 +98,16 @@ func (b *Broker) awaitRaisedLimit(ctx context.Context, name rabbitmq.QueueName) 
 
 // needsHigherLimit reports whether the delivery limit of a queue must be raised. A limit below
 // SafeDeliveryLimit is raised only on RabbitMQ 4.3 and later, and only if it is the default limit and the
-// queue has no operator policy apart from Warren's. For any other low limit, it returns an error.
+// queue has no operator policy. For any other low limit, it returns an error.
 func needsHigherLimit(q Queue, definition rabbitmq.Queue, series topology.Series) (bool, error) {
 	// If the limit is high only because another Warren command has raised it, raise it again, because that
 	// command may delete its policy at any time.
-	raisedByOther := strings.Contains(definition.OperatorPolicy, policyPrefix)
+	raisedByOther := IsTemporaryPolicy(definition.OperatorPolicy)
 	if *q.DeliveryLimit >= SafeDeliveryLimit {
 		return raisedByOther, nil
 	}
 	isDefault := definition.Arguments["x-delivery-limit"] == nil && definition.Policy["delivery-limit"] == nil &&
-		definition.OperatorPolicy == "" || topology.OnlySetsDefaultLimit(definition.OperatorPolicy)
+		definition.OperatorPolicy == ""
 	if isDefault && !series.DropsReturnedMessages() {
 		return true, nil
 	}

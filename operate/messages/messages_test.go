@@ -119,10 +119,6 @@ func TestNeedsHigherLimit(t *testing.T) {
 		"a low argument": {"4.3", 5, rabbitmq.Queue{Arguments: settings{"x-delivery-limit": 5}},
 			refuse},
 		"an operator's own policy": {"4.3", 20, rabbitmq.Queue{OperatorPolicy: "limits"}, refuse},
-		"the default, kept by Warren's policy": {"4.3", 20, rabbitmq.Queue{
-			OperatorPolicy: "warren-default-limit-0A1B", Policy: settings{"delivery-limit": 20}}, raise},
-		"Warren's copy of an operator's policy": {"4.3", 20, rabbitmq.Queue{
-			OperatorPolicy: "warren-default-limit-0A1B for cap", Policy: settings{"delivery-limit": 20}}, refuse},
 		"another command's policy": {"4.3", 1e6, rabbitmq.Queue{OperatorPolicy: policyName(now)}, raise},
 	} {
 		series, err := topology.ParseSeries(test.series)

@@ -198,19 +198,13 @@ func (s *backupFixture) checkDrops() {
 	require.NotEmpty(s.T, diagnoses)
 	assert.Equal(s.T, want, diagnoses[len(diagnoses)-1].Dropped)
 
-	s.T.Log("without Warren's module, an operator policy can bring back RabbitMQ's default")
-	s.rabbitmqctl("eval",
-		"rpc:multicall(erlang, apply, [fun() -> exit(whereis(default_limit), shutdown) end, []]).")
-	defer s.rabbitmqctl("eval", "rpc:multicall(default_limit, start, [null]).")
-	s.rabbitmqctl("delete_queue", "picky")
+	s.T.Log("an operator policy does not bring back RabbitMQ's default")
 	s.rabbitmqctl("set_operator_policy", "--priority", "999999999", "own", "^exposed$", `{"max-length": 100}`)
 	s.declare(0, "exposed", nil)
 	s.send("exposed", 1, amqp.Publishing{})
-	s.settle("exposed", 21, requeue)
-	assert.Error(s.T, s.eventuallyPrints("has dropped 6 messages at a delivery limit", "warren", "status"))
-	s.rabbitmqctl("set_operator_policy", "--priority", "999999999", "--apply-to", "quorum_queues", "own", ".*",
-		`{"delivery-limit": -1}`)
-	assert.NoError(s.T, s.eventuallyPrints("6 over a delivery limit", "warren", "status"))
+	s.settle("exposed", 30, requeue)
+	s.awaitCount("exposed", 1)
+	assert.NoError(s.T, s.eventuallyPrints(counts, "warren", "status"))
 }
 
 func (s *backupFixture) checkStuckMessages() {

@@ -40,14 +40,8 @@ func TestOrdinaryClientsKillNoNode(t *testing.T) {
 	}{
 		{"small messages without a prefetch limit", "classic", consumeBacklog(600_000, 10)},
 		{"small messages without a prefetch limit", "quorum", consumeBacklog(600_000, 10)},
-		{"large messages without a prefetch limit", "classic", consumeBacklog(1200, 1_000_000)},
-		{"large messages without a prefetch limit", "quorum", consumeBacklog(1200, 1_000_000)},
 		{"a burst after an alarm", "classic", burstAfterAlarm(450, 4<<10)},
 		{"a burst after an alarm", "quorum", burstAfterAlarm(450, 4<<10)},
-		{"a burst of larger messages", "classic", burstAfterAlarm(30, 100_000)},
-		{"a burst of larger messages", "quorum", burstAfterAlarm(30, 100_000)},
-		{"a burst of large messages", "classic", burstAfterAlarm(3, 1_000_000)},
-		{"a burst of large messages", "quorum", burstAfterAlarm(3, 1_000_000)},
 		{"as many connections as a node admits", "classic", openAllConnections},
 	} {
 		t.Run(tc.name+"/"+tc.queueType, func(t *testing.T) {
@@ -122,7 +116,7 @@ func consumeBacklog(messages, size int) load {
 
 		deliveries, err := connect(t, url, 1).channel.Consume(queue, "", false, false, false, false, nil)
 		require.NoError(t, err)
-		const held = 200 // This is the default prefetch limit with 1 GiB.
+		const held = 2000
 		for range held {
 			_, isOpen := <-deliveries
 			require.True(t, isOpen, "the consumer was disconnected")

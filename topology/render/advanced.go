@@ -19,7 +19,7 @@ func AdvancedConfig(c *topology.Cluster, node topology.Node, selfTest topology.S
 		NodeName string
 		// HasDefaultLimit is true if the node's quorum queues drop messages at RabbitMQ's default delivery limit.
 		HasDefaultLimit bool
-		// DefaultPrefetch is [topology.Cluster.DefaultPrefetch].
+		// DefaultPrefetch is [topology.DefaultPrefetch].
 		DefaultPrefetch int
 		topology.FlowControl
 		// Custom contains all of the operator's settings, by Erlang application. CustomOnly contains the subset
@@ -27,7 +27,7 @@ func AdvancedConfig(c *topology.Cluster, node topology.Node, selfTest topology.S
 		Custom, CustomOnly map[string]string
 	}{
 		detectionOf(c), node.NodeName(), selfTest.Check(topology.FeatureDefaultLimit) != nil,
-		c.DefaultPrefetch(), c.FlowControl(), c.AdvancedConfig,
+		topology.DefaultPrefetch, c.FlowControl(), c.AdvancedConfig,
 		customOnlySettings(c),
 	})
 }

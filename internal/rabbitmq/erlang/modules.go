@@ -163,18 +163,13 @@ func Lock(function string, argument any) Call {
 	return Call{module: module{"warren_lock", lockSource}, function: function, argument: argument}
 }
 
-// SettleDefaultLimit returns the call that waits until the operator policies of default_limit.erl reflect the
-// changes that have been made through a node.
-func SettleDefaultLimit() Call {
-	return Call{module: module{topology.ModuleDefaultLimit, defaultLimitSource}, function: "settle"}
-}
-
 // BootSandbox returns the call that boots RabbitMQ in a mode in which no message expires; see
 // warren_sandbox.erl. A sandbox is a temporary node that opens the data in a backup. Use the call in the
 // [StartupScript] of an Erlang VM that does not boot RabbitMQ automatically.
 func BootSandbox() Call {
 	return Call{
-		module: module{"warren_sandbox", sandboxSource}, function: "boot", dependencies: []module{redirectModule()},
+		module: module{"warren_sandbox", sandboxSource}, function: "boot",
+		dependencies: []module{redirectModule(), {topology.ModuleDefaultLimit, defaultLimitSource}},
 	}
 }
 
@@ -212,11 +207,16 @@ func ModulesScripts(modulesJSON string) (NodeScripts, error) {
 	if err := json.Unmarshal([]byte(modulesJSON), &arguments); err != nil {
 		return NodeScripts{}, fmt.Errorf("parsing the list of Erlang modules: %w", err)
 	}
-	var calls []Call
+	var installs, calls []Call
 	for _, name := range slices.Sorted(maps.Keys(arguments)) {
 		m, known := residentModules()[name]
 		if !known {
 			return NodeScripts{}, fmt.Errorf("cannot start the unknown Erlang module %q", name)
+		}
+		if name == topology.ModuleReplicaGuard || name == topology.ModuleDefaultLimit {
+			installs = append(installs, Call{
+				module: m, function: "install", argument: arguments[name], dependencies: []module{redirectModule()},
+			})
 		}
 		dependencies := []module{processModule(), redirectModule(), recordModule()}
 		if name == topology.ModuleNodeRepair {
@@ -230,13 +230,9 @@ func ModulesScripts(modulesJSON string) (NodeScripts, error) {
 	if err != nil {
 		return NodeScripts{}, err
 	}
-	ledger, isGuarded := arguments[topology.ModuleReplicaGuard]
-	if !isGuarded {
+	if len(installs) == 0 {
 		return NodeScripts{Startup: startup}, nil
 	}
-	install, err := script(scriptOptions{when: beforeBoot, cache: topology.ModuleCachePath}, Call{
-		module: residentModules()[topology.ModuleReplicaGuard], function: "install", argument: ledger,
-		dependencies: []module{redirectModule()},
-	})
+	install, err := script(scriptOptions{when: beforeBoot, cache: topology.ModuleCachePath}, installs...)
 	return NodeScripts{BeforeBoot: install, Startup: startup}, err
 }

@@ -6,8 +6,8 @@
 -module(warren_doctor).
 
 -export([hung_processes/1, missing_processes/1, stalled_groups/1, deleted_replicas/1, limited_queues/1,
-         crashed_queues/1, sizes/1, clients/1, stuck_publishers/1, starved_consumers/1, redelivery_loops/1,
-         stuck_dead_letters/1, drops_seen_for/1, broken_links/1, self_test/1]).
+         crashed_queues/1, sizes/1, clients/1, stuck_publishers/1, starved_consumers/1, capped_consumers/1,
+         redelivery_loops/1, stuck_dead_letters/1, drops_seen_for/1, broken_links/1, self_test/1]).
 
 -series_specific([{ra, key_metrics, 1}, rabbit_shovel_status, rabbit_federation_status]).
 
@@ -342,6 +342,22 @@ consumers_if_all_idle(Queue) ->
     ],
     [Consumer || length(Idle) =:= length(Consumers), Consumer <- Idle].
 
+%% capped_consumers returns this node's consumers that hold as many messages as the default prefetch limit allows, and
+%% have never acknowledged one. Such a consumer may be waiting for a larger batch, which it will never get.
+-spec capped_consumers(term()) -> [map()].
+capped_consumers(_) ->
+    {ok, {_, Cap}} = application:get_env(rabbit, default_consumer_prefetch),
+    %% The columns are those of deliveries/0. The fourth counts the deliveries that need an acknowledgement.
+    Pattern = fun(Key) -> {Key, '_', '_', Cap, '_', '_', 0, '_', '_'} end,
+    IsCapped = fun({Channel, _} = Key) ->
+        is_process_alive(Channel) andalso ets:match(channel_queue_metrics, Pattern(Key)) =/= []
+    end,
+    Suspects = lists:append(ets:match(channel_queue_metrics, Pattern('$1'))),
+    [#{vhost => VHost, name => Name, user => proplists:get_value(user, Created),
+       channel => proplists:get_value(name, Created), messages => Cap}
+     || Cap > 0, {Channel, {resource, VHost, queue, Name}} <- lasting(IsCapped, Suspects, ?STARVED_FOR),
+        {_, Created} <- ets:lookup(channel_created, Channel)].
+
 %% redelivery_loops returns the queues whose consumers on this node keep receiving messages again, and acknowledge
 %% none.
 redelivery_loops(_) ->
@@ -431,7 +447,8 @@ text(Format, Arguments) -> unicode:characters_to_binary(io_lib:format(Format, Ar
 
 self_test(#{classic := #{<<"vhost">> := VHost, <<"name">> := Name}}) ->
     Checks = [hung_processes, missing_processes, stalled_groups, deleted_replicas, limited_queues, crashed_queues,
-              clients, stuck_publishers, starved_consumers, redelivery_loops, stuck_dead_letters, broken_links],
+              clients, stuck_publishers, starved_consumers, capped_consumers, redelivery_loops, stuck_dead_letters,
+              broken_links],
     [] = [{Check, Answer} || Check <- Checks, Answer <- [warren_budget:call(?MODULE, Check, null)],
                              Answer =/= {ok, <<"[]">>}],
     [_ | _] = [Size || #{disk := Disk, memory := Memory} = Size <- sizes(null), Disk > 0, Memory > 0],

@@ -5,12 +5,14 @@
 -export([load/3]).
 
 %% load loads Module so that the given calls go to the functions of Target that have the same names. The name of
-%% Target must be shorter than 16 bytes. load fails if Module does not make one of the calls.
+%% Target must be shorter than 16 bytes. load fails if Module does not make one of the calls. Calls that have been
+%% redirected earlier stay redirected.
 -spec load(module(), [mfa()], module()) -> ok.
 load(Module, Calls, Target) ->
-    {Module, Beam, File} = code:get_object_code(Module),
+    {Module, Original, File} = code:get_object_code(Module),
+    Beam = persistent_term:get({?MODULE, Module}, Original),
     {ok, Module, Chunks} = beam_lib:all_chunks(Beam),
-    {ok, {Module, [{indexed_imports, Imports}]}} = beam_lib:chunks(Beam, [indexed_imports]),
+    {ok, {Module, [{indexed_imports, Imports}]}} = beam_lib:chunks(Original, [indexed_imports]),
     Missing = Calls -- [{M, F, A} || {_, M, F, A} <- Imports],
     Missing =:= [] orelse error({Module, does_not_call, Missing}),
     #{"AtU8" := Atoms, "ImpT" := <<Count:32, Entries/binary>>} = maps:from_list(Chunks),
@@ -26,7 +28,7 @@ load(Module, Calls, Target) ->
     Changed = #{"AtU8" => NewAtoms, "ImpT" => iolist_to_binary([<<Count:32>>, NewEntries])},
     {ok, NewBeam} = beam_lib:build_module([{Name, maps:get(Name, Changed, Data)} || {Name, Data} <- Chunks]),
     {module, Module} = code:load_binary(Module, File, NewBeam),
-    ok.
+    persistent_term:put({?MODULE, Module}, NewBeam).
 
 %% append_atom adds an atom of less than 16 bytes to an atom table, and returns its index and the new table.
 %% Since OTP 28, the number of atoms is stored as a negative number, and their lengths are tagged.

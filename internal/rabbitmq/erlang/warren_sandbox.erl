@@ -110,14 +110,15 @@ send_after(Delay, Pid, {drop_expired, _} = Message) ->
 send_after(Delay, Pid, Message) ->
     rabbit_misc:send_after(Delay, Pid, Message).
 
-%% This hides the settings that would remove messages or delete the queue.
+%% This hides the settings that would remove messages or delete the queue. A quorum queue keeps the delivery limit that
+%% it gets here when it starts in the restored cluster.
 args_policy_lookup(Key, Resolve, Q) ->
     case {ets:member(?MODULE, enforce_limits), Key} of
         {false, <<"expires">>} -> undefined;
         {false, <<"max-length">>} -> undefined;
         {false, <<"max-length-bytes">>} -> undefined;
         {false, <<"delivery-limit">>} -> -1;
-        _ -> rabbit_queue_type_util:args_policy_lookup(Key, Resolve, Q)
+        _ -> default_limit:args_policy_lookup(Key, Resolve, Q)
     end.
 
 %% A quorum queue can still dead-letter messages while it applies the end of its log. They are captured here

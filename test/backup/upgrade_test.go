@@ -22,7 +22,7 @@ import (
 	"warren/test/usertest"
 )
 
-// releasedVariable is the environment variable that can name a warren binary of the first release. Otherwise
+// releasedVariable is the environment variable that can name a warren binary of the earlier release. Otherwise
 // that binary is built from the repository's history.
 const releasedVariable = "WARREN_TEST_RELEASED"
 
@@ -34,7 +34,7 @@ func TestUpgradeFromTheFirstRelease(t *testing.T) {
 
 func upgradeUnderTraffic(t *testing.T) {
 	u := usertest.New(t)
-	installCurrent := installFirstRelease(t, u)
+	installCurrent := installRelease(t, u, released.Commit)
 	s := deployBackupFixture(t, u, 3)
 	queues := []string{"orders", "invoices", "stream"}
 	s.declare(1, "invoices", classicArguments)
@@ -78,9 +78,9 @@ func upgradeUnderTraffic(t *testing.T) {
 	assert.Greater(t, result.Confirmed, 500*len(queues), "messages must have been confirmed during the upgrade")
 }
 
-// installFirstRelease replaces a user's warren command with that of the first release, and returns a function
-// that puts the current command back.
-func installFirstRelease(t *testing.T, u *usertest.User) (installCurrent func()) {
+// installRelease replaces a user's warren command with that of an earlier commit, and returns a function that
+// puts the current command back.
+func installRelease(t *testing.T, u *usertest.User, commit string) (installCurrent func()) {
 	root, err := project.Find(".")
 	require.NoError(t, err)
 	binary := os.Getenv(releasedVariable)
@@ -89,13 +89,13 @@ func installFirstRelease(t *testing.T, u *usertest.User) (installCurrent func())
 		binary = filepath.Join(dir, "warren")
 		build := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", `git -C "$0" archive "$1" | tar -x
 			go run ./internal/agentbinary/embed "$2"
-			go build -tags release -o warren ./cmd/warren`, root, released.Commit, runtime.GOARCH)
+			go build -tags release -o warren ./cmd/warren`, root, commit, runtime.GOARCH)
 		build.Dir = dir
 		output, err := build.CombinedOutput()
-		require.NoError(t, err, "building commit %s, which a shallow clone lacks:\n%s", released.Commit, output)
+		require.NoError(t, err, "building commit %s, which a shallow clone lacks:\n%s", commit, output)
 	}
 
-	// That release uses an older Docker plugin, which Pulumi downloads unless tools/install could not do so.
+	// The first release uses an older Docker plugin, which Pulumi downloads unless tools/install could not do so.
 	const plugin = "pulumi-resource-docker"
 	if substitute, err := exec.LookPath(filepath.Join(project.ToolsDir(root), plugin)); err == nil {
 		dir := filepath.Join(u.Home, ".pulumi", "plugins", "resource-docker-v4.10.0")

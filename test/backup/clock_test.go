@@ -138,7 +138,7 @@ func (s *backupFixture) checkExpiryDuringRestart() {
 	require.NoError(s.T, err)
 
 	node := s.c.Nodes()[1].Name
-	s.Run("warren", "stop", node)
+	s.Run("warren", "stop", node, "--yes")
 	time.Sleep(expires)
 	s.Run("warren", "start", node)
 	assert.Equal(s.T, 3, s.readyCount("brief"), "a queue that was in use must wait for its consumers")

@@ -132,7 +132,7 @@ func TestImagesWithBrokenInternals(t *testing.T) {
 		`rabbit_misc:r(<<"/">>, queue, <<"local">>), true, false, ` +
 		`[{<<"x-queue-leader-locator">>, longstr, <<"client-local">>}], none, <<"test">>).'`)
 	require.NoError(t, err)
-	stop, err := s.Warren("stop", "rabbit1").CombinedOutput()
+	stop, err := s.Warren("stop", "rabbit1", "--yes").CombinedOutput()
 	require.Error(t, err)
 	assert.Contains(t, string(stop), "--accept-loss")
 

@@ -64,7 +64,7 @@ func TestMessagesAndQueuesKeepTheirTimes(t *testing.T) {
 	s.step("a restart", s.checkExpiryDuringRestart)
 
 	// These messages are moved during a restore, because the first message of their queue is about to expire.
-	s.declare(0, "expired", classicArguments)
+	s.declare(0, "expired", nil)
 	s.declare(0, "expiring", delayQueue("expired", 30*time.Minute))
 	s.send("expiring", 1, amqp.Publishing{DeliveryMode: amqp.Persistent})
 	s.send("expiring", 10, scheduled(time.Now().Add(24*time.Hour)))

@@ -243,13 +243,20 @@ self_test(_) ->
         _ -> ok = start(true), test_deletion(), test_stop()
     end.
 
-%% The record is deleted as by a majority, and the name is declared again. The orphan must end, and its successor must not.
+%% An orphan is either ended by a sweep, or ends by itself, as when its last consumer leaves.
 -spec test_deletion() -> term().
 test_deletion() ->
     warren_self_test:await(fun() -> is_pid(whereis(?MODULE)) end),
     exit(whereis(?MODULE), shutdown),
     [] = lost_nodes(),
     [] = connections_of(self()),
+    test_orphan(fun(_) -> sweep() end),
+    test_orphan(fun(Pid) -> gen_server2:cast(Pid, delete_immediately) end),
+    {ok, 0} = delete(declare()).
+
+%% The record is deleted as by a majority, and the name is declared again. The orphan must end, and its successor must not.
+-spec test_orphan(fun((pid()) -> term())) -> ok.
+test_orphan(End) ->
     Orphan = declare(),
     true = lists:member(amqqueue:get_pid(Orphan), queue_processes()),
     false = end_if_orphan(amqqueue:get_pid(Orphan)),
@@ -258,11 +265,10 @@ test_deletion() ->
 
     Successor = amqqueue:set_pid(Orphan, self()),
     _ = rabbit_amqqueue:store_queue(Successor),
-    sweep(),
+    _ = End(amqqueue:get_pid(Orphan)),
     warren_self_test:await(fun() -> not is_process_alive(amqqueue:get_pid(Orphan)) end),
     true = is_recorded(Successor),
-    ok = delete_record(Successor, ?USER),
-    {ok, 0} = delete(declare()).
+    ok = delete_record(Successor, ?USER).
 
 -spec test_stop() -> term().
 test_stop() ->

@@ -156,7 +156,8 @@ func hasUnaddressableName(item definitions.Item) bool {
 // which is many times the size of the JSON. No setting changes that.
 func isLargeParameter(item definitions.Item) bool {
 	const maxSmallBytes = 128 << 10
-	return item.Kind == definitions.GlobalParameter && len(definitions.Canonical(item.Properties)) > maxSmallBytes
+	return item.Kind == definitions.GlobalParameter &&
+		len(definitions.Canonical(item.Properties)) > maxSmallBytes
 }
 
 // limitRequests returns the requests that set the desired limits and delete all other limits.

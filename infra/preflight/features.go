@@ -12,7 +12,8 @@ import (
 // checkFeatures returns an *Error if Warren cannot operate a cluster with the image that next describes, or
 // if the stack would lose a feature without its operator's consent. previous describes the deployed image.
 func checkFeatures(c *topology.Cluster, next, previous topology.SelfTest) error {
-	if failure, failed := errors.AsType[topology.FeatureFailure](next.Check(topology.FeatureDeployment)); failed {
+	failure, isUnusable := errors.AsType[topology.FeatureFailure](next.Check(topology.FeatureDeployment))
+	if isUnusable {
 		if failure.RanOutOfTime {
 			return outOfTimeError(c.Image, failure.Reason)
 		}

@@ -47,7 +47,9 @@ func TestASlowSelfTestDoesNotBlameTheImage(t *testing.T) {
 	}
 
 	fixture := newImageTest(t)
-	fixture.Test = func(ctx context.Context, _ *engine.Client, _ tempnode.SelfTestOptions) (topology.SelfTest, error) {
+	fixture.Test = func(
+		ctx context.Context, _ *engine.Client, _ tempnode.SelfTestOptions,
+	) (topology.SelfTest, error) {
 		<-ctx.Done()
 		return topology.SelfTest{}, ctx.Err()
 	}

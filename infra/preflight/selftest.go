@@ -228,7 +228,8 @@ func (s *LiveState) checkPreviousImages(ctx context.Context, t ImageTest, next t
 			continue
 		}
 		checked = append(checked, image)
-		running, err := t.Test(ctx, t.Engines.On(key.Host), tempnode.SelfTestOptions{Image: c.Image, Series: series})
+		options := tempnode.SelfTestOptions{Image: c.Image, Series: series}
+		running, err := t.Test(ctx, t.Engines.On(key.Host), options)
 		if err != nil {
 			return fmt.Errorf("determining the versions that %s runs: %w", key.Name, err)
 		}

@@ -94,7 +94,9 @@ func fakeNodes(t *testing.T, outcome func(module string, earlier []string) strin
 }
 
 func TestAModuleThatFailsOnlyTurnsOffItsOwnFeatures(t *testing.T) {
-	outcomes := map[string]string{"warren_transfer": "failed", "node_repair": "unusable", "temp_queues": "timeout"}
+	outcomes := map[string]string{
+		"warren_transfer": "failed", "node_repair": "unusable", "temp_queues": "timeout",
+	}
 	result, err := SelfTest(t.Context(), fakeNodes(t, func(module string, earlier []string) string {
 		if module == "letter_tracker" && len(earlier) > 0 {
 			return "failed" // Another test has left something behind.

@@ -72,8 +72,8 @@ var protections = map[Feature]string{
 	FeatureReplicaGuard: "a replica that has lost its data can vote, and so erase confirmed messages",
 	FeatureConsumeGuard: "Go consumers that subscribe during an outage use up deliveries",
 	FeatureDefaultLimit: "a quorum queue can drop a message that fails more than 20 times",
-	FeatureLetterTracker: "a message that is dead-lettered to a quorum queue at most once can be lost when " +
-		"that queue changes its leader",
+	FeatureLetterTracker: "a dead-lettered message can be lost when its target changes its leader, unless " +
+		"its source has dead-letter-strategy: at-least-once",
 	FeatureTempQueues: "the temporary queues of a lost node make publishes to their exchanges fail",
 }
 

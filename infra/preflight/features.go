@@ -41,7 +41,8 @@ func checkFeatures(c *topology.Cluster, next, previous topology.SelfTest) error 
 		return err
 	}
 	return &Error{append(problems, fmt.Sprintf("%s (RabbitMQ %s) is only deployed without these features if "+
-		"you accept that. %s. To accept it, add this to the stack's settings: warren:acceptLostFeatures: %s",
+		"you accept that, and an upgrade of RabbitMQ cannot be undone. %s. To accept the loss, add this to the "+
+		"stack's settings: warren:acceptLostFeatures: %s",
 		c.Image, next.RabbitMQ, remedy, list))}
 }
 

@@ -61,7 +61,7 @@ var featureRules = []rule[topology.FeatureFailure]{
 				"image or " +
 				"behaves differently there. Warren's self-test reported: " + f.Reason
 			return explanation, []string{
-				"# Update Warren, or set warren:image to another RabbitMQ release. Then deploy:",
+				"# Update Warren, or set warren:image to a newer RabbitMQ release. Then deploy:",
 				e.upCommand(),
 			}
 		},

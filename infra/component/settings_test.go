@@ -293,7 +293,7 @@ func (w *world) sampleValues(jsonType string) []any {
 			"other", "/mnt/data", "2GiB", "30d", "192.0.2.99", w.addresses[4], "h3", "h1", "rabbitmq:4.4.1", "4.4",
 			"disc", "required", "relaxed", "ignore", "debug", "json", "channel_max = 100", "{channel_max, 100}",
 			"other.ez", "other.yaml", "app.example:9100", "http://prometheus.example", "rabbitmq_shovel",
-			"{route: {receiver: a}, receivers: [{name: a}]}",
+			"{route: {receiver: a}, receivers: [{name: a}]}", "backup",
 		},
 	}[jsonType]
 }

@@ -135,7 +135,8 @@ self_test(_) ->
     ok = sys:resume(Group),
     [_] = Copies,
     AwaitNoCopies(),
-    {ok, 1, 0} = rabbit_amqqueue:stat(Queue),
+    %% stat/1 answers with zeros when the queue takes over 250 ms, as it can on a busy machine.
+    warren_self_test:await(fun() -> rabbit_amqqueue:stat(Queue) =:= {ok, 1, 0} end),
 
     ok = pipeline_command({Group, 'rabbit@absent'}, rabbit_fifo:make_purge()),
     warren_self_test:await(fun() -> rabbit_amqqueue:stat(Queue) =:= {ok, 0, 0} end),

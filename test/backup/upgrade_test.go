@@ -22,7 +22,7 @@ import (
 	"warren/test/usertest"
 )
 
-// releasedVariable is the environment variable that can name a warren binary of the earlier release. Otherwise
+// releasedVariable is an environment variable that can name a warren binary of the earlier release. Otherwise
 // that binary is built from the repository's history.
 const releasedVariable = "WARREN_TEST_RELEASED"
 
@@ -95,7 +95,7 @@ func installRelease(t *testing.T, u *usertest.User, commit string) (installCurre
 		require.NoError(t, err, "building commit %s, which a shallow clone lacks:\n%s", commit, output)
 	}
 
-	// The first release uses an older Docker plugin, which Pulumi downloads unless tools/install could not do so.
+	// The first release uses an older Docker plugin, which Pulumi downloads unless tools/install failed to.
 	const plugin = "pulumi-resource-docker"
 	if substitute, err := exec.LookPath(filepath.Join(project.ToolsDir(root), plugin)); err == nil {
 		dir := filepath.Join(u.Home, ".pulumi", "plugins", "resource-docker-v4.10.0")
